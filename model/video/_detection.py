@@ -1,4 +1,4 @@
-"""The pipeline of a trained detector: one network pass per frame, and tracks in hindsight."""
+"""The pipeline of a trained detector: its boxes and foreground in each frame, and tracks in hindsight."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from model.masks import MAX_ID, Image, RunLengthIds, downscale
 from model.masks.boxes import Box
 from model.methods._internal import Detector, FrameDetector
 from model.networks.small_unet import folded
-from model.video._batching import batch_size, batches, in_parallel, on_device
+from model.video._batching import batch_size, batches, in_parallel, on_device, uses_batches
 from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
 from model.video._familiarity import UNFAMILIAR, is_another_field
 from model.video._footage import Footage
+from model.video._local_search import find_from_middle
 from model.video._objects import as_detections, find_objects, painted, scores_of, track_score, within
 from model.video._spool import ObjectSpool, ProbabilitySpool
 from model.video.tracking.detection import Detections
@@ -45,18 +46,29 @@ def find_tracks(
     footage: Footage,
     tracking: MultiObjectTracking,
     on_frames: Callable[[int], None] = lambda count: None,
+    search_seconds: float = 0.0,
 ) -> tuple[ProbabilitySpool, list[BoxTrack]]:
-    """Return the foreground of every frame, and all tracks, whatever their scores."""
+    """Return the foreground of every frame, and all tracks, whatever their scores.
+
+    With a static camera, a CPU searches one whole frame per ``search_seconds``, and the others near its objects.
+    """
     device = network.detector_head.weight.device
     probabilities = ProbabilitySpool()
+    find = find_objects if uses_batches(device) else find_from_middle
+
+    def group_size(first: int) -> int:
+        if uses_batches(device):
+            return batch_size(device, footage.size, 2**22)
+        count = max(1, int(search_seconds * footage.frame_rate))
+        return count if all(map(footage.has_plate, range(first, first + count))) else 1
 
     def run(frames: list[int]) -> list[tuple[np.ndarray, Detections]]:
         pairs = list(map(footage.pair, frames))
-        outputs = zip(pairs, find_objects(network, pairs), strict=True)
+        outputs = zip(pairs, find(network, pairs), strict=True)
         return [(found.probability, as_detections(image, found)) for (image, _), found in outputs]
 
     def detected() -> Iterator[Detections]:
-        frames = batches(range(len(footage)), batch_size(device, footage.size, 2**22))
+        frames = batches(range(len(footage)), group_size)
         for probability, detections in chain.from_iterable(on_device(run, frames, device)):
             probabilities.extend([torch.from_numpy(probability)])
             on_frames(len(probabilities))
@@ -87,6 +99,8 @@ class Detection(Pipeline):
     """Replaces the model's own resolution."""
     threshold: float | None = None
     """Replaces the model's own least score of a track."""
+    search_seconds: float = 0.22
+    """With a static camera, a CPU searches one whole frame in this time, and the others only near its objects."""
     fallback: Pipeline | None = None
     """Segments footage of another field. If ``refinement`` is its own, it applies only there."""
 
@@ -106,7 +120,9 @@ class Detection(Pipeline):
         if self.fallback and is_another_field(first[:: _NUM_PREVIEWED - 1], model, networks):
             return _segment_unfamiliar(self.fallback, images, frame_rate, networks, observer)
         footage = Footage(images, frame_rate, self.max_pixels or int(model.max_pixels))
-        probabilities, tracks = find_tracks(folded(model.network), footage, self.tracking, observer.on_frames)
+        search_seconds = self.search_seconds if len(footage) > MAX_BURST_FRAMES else 0.0
+        network = folded(model.network)
+        probabilities, tracks = find_tracks(network, footage, self.tracking, observer.on_frames, search_seconds)
         threshold = float(model.threshold) if self.threshold is None else self.threshold
         kept = dict(zip(range(1, MAX_ID + 1), (each for each in tracks if each.score > threshold), strict=False))
         boxes = [dict[int, Box]() for _ in range(len(footage))]

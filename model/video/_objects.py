@@ -42,10 +42,11 @@ def find_objects(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -
     """Run the network once on frames of one size, each with its plate."""
     device = network.detector_head.weight.device
     found = network.find(*(torch.from_numpy(np.stack(each)).to(device) for each in zip(*pairs, strict=True)))
-    return list(map(_read, found.logits.sigmoid().cpu(), found.cells.cpu()))
+    return list(map(read_output, found.logits.sigmoid().cpu(), found.cells.cpu()))
 
 
-def _read(probability: Float[torch.Tensor, "H W"], cells: Float[torch.Tensor, "6 h w"]) -> Found:
+def read_output(probability: Float[torch.Tensor, "H W"], cells: Float[torch.Tensor, "6 h w"]) -> Found:
+    """Decode the boxes of a frame, without those that are weak or show a part of another."""
     heat, votes = _decoded(instances_in(cells))
     heat = np.sqrt(heat)
     peaks = heat[heat == cv2.dilate(heat, _NEIGHBOURS)]

@@ -15,6 +15,7 @@ from model.masks import regions_in
 from model.methods._detector_network import FrameDetector
 from model.networks.frozen_vit import FrozenVit
 from model.video._footage import temporal_median
+from model.video._local_search import find_from_middle
 from model.video._objects import find_objects
 from model.video.plate import RunningPlate
 from model.weights import load_state_dict
@@ -123,6 +124,20 @@ def test_it_streams(model, pan_px, seconds_before):
     assert found.max() == len(RADII)
     assert min(ious(found, truth)) > 0.55
     assert stream.is_camera_moving == bool(pan_px)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("speed_px", "max_searches"), [(2, 1.5), (70, 5.5)], ids=["slow", "faster than the margin"])
+def test_a_search_near_the_known_objects_finds_what_a_whole_search_finds(model, speed_px, max_searches):
+    network = load_model(model).method.network
+    plate = np.tile(balls(7, speed_px=SIZE[1])[0][-1], (3, 3, 1))
+    pairs = [(cv2.circle(plate.copy(), (40 + speed_px * time, 150), 7, (230, 70, 30), -1), plate) for time in range(5)]
+    with patch.object(network, "find", wraps=network.find) as find:
+        found = find_from_middle(network, pairs)
+    assert sum(call.args[0].numel() for call in find.call_args_list) < max_searches * plate.size
+    for ours, whole in zip(found, find_objects(network, pairs), strict=True):
+        np.testing.assert_allclose(ours.boxes[0], whole.boxes[0], atol=1)
+        assert (ours.probability > 0.5).sum() == pytest.approx((whole.probability > 0.5).sum(), rel=0.1)
 
 
 @pytest.mark.slow
