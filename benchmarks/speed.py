@@ -10,7 +10,9 @@ One run can be a fifth slower than the next, so a ratio of two checkouts needs s
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -24,6 +26,7 @@ import cv2
 from benchmarks.commands import Cost, segment
 from benchmarks.footage import davis_frames, require
 from model.masks import Image
+from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 from tests.shared import DAVIS
 
@@ -41,6 +44,7 @@ CASES = {
     "moving": Case(None, (854, 480), 150, 24),
     "moving-realtime": Case(None, (854, 480), 150, 24, ("--model", "realtime")),
     "static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 500, 25),
+    "static-realtime": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 500, 25, ("--model", "realtime")),
     "short-static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 60, 25),
     "realtime": Case("long_unlabelled/road_from_above.mp4", (1920, 1080), 300, 30, ("--model", "realtime")),
 }
@@ -64,6 +68,17 @@ def write_clip(case: Case, frames: Sequence[Image], folder: Path) -> Path:
 
 def run(video: Path, *options: str, checkout: Path | None = None) -> Cost:
     return segment(video, Path(tempfile.mkdtemp(dir=video.parent)), *options, checkout=checkout)
+
+
+def train_detector(video: Path) -> str:
+    """Return the folder of a detector that has learned from this video."""
+    home = video.with_name("home")
+    variables = os.environ | {"GWM_HOME": str(home), "GWM_WEIGHTS_DIR": str(Settings().weights_path)}
+    for command in (("ingest", str(video), "--excerpts", "--estimator", "dis"), ("train", "--experiment", "detector")):
+        arguments = [sys.executable, "-m", "gwm", *command, "--dataset", str(video.with_name("dataset"))]
+        subprocess.run(arguments, env=variables, check=True, stdout=subprocess.DEVNULL)
+    (model,) = home.glob("runs/*/model")
+    return str(model)
 
 
 def decoding_seconds(video: Path) -> float:
@@ -93,8 +108,9 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
     print(f"  decoding alone: {decoding_seconds(video) / ours.seconds:.3f} x the time")
     for other in others:
         report(str(given.against), other, ours)
-    if given.model and not case.options:
-        report("with the model", run(video, "--model", given.model), ours)
+    if (given.model or given.train) and not case.options:
+        model = given.model or train_detector(video)
+        report("with the model", min(run(video, "--model", model) for _ in range(given.rounds)), ours)
     if given.frame_rates:
         slow = write_clip(case._replace(fps=30, num_frames=case.num_frames // 2), frames[::2], folder)
         report("at 30 frames/s", half := run(slow, *case.options), half)
@@ -115,6 +131,7 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--against", type=Path, help="another checkout, which runs in this environment")
     parser.add_argument("--rounds", type=int, default=3, help="how often the checkouts take turns; the fastest counts")
     parser.add_argument("--model", help="also time this model of the default training")
+    parser.add_argument("--train", action="store_true", help="also time a detector that is trained on each clip")
     parser.add_argument("--frame-rates", action="store_true", help="also compare 60 frames/s with 30")
     parser.add_argument("--long", action="store_true", help="also time ten times the length")
     parser.add_argument("--size", type=int, nargs=2, metavar=("WIDTH", "HEIGHT"), help="in place of each case's own")
