@@ -1,4 +1,4 @@
-"""Saves a CPU most of a detector's work: it searches one frame of several, and the others only near its objects."""
+"""Speeds up a detector on a CPU: it searches one frame of several whole, and the others only near its objects."""
 
 from __future__ import annotations
 
