@@ -49,7 +49,7 @@ def long_run_notice(inputs: Sequence[str], clip: str, num_frames: int, duration:
     budget = min(_MAX_BUDGET, max(1, round(3600 * _SAMPLE_FRAMES / num_frames)))
     return (
         f"{num_frames} frames will take about {duration}. A detector can learn from a sample of them, without "
-        "labels. It is several times as fast with a moving camera, but only a little faster with a static one. "
+        "labels. It is several times as fast with a moving camera, but little or no faster with a static one. "
         "To use one, press Ctrl-C and run:\n"
         f"  gwm ingest {footage} --dataset {name}-sample --excerpt-budget {budget} --estimator dis\n"
         f"  gwm train --dataset {name}-sample --experiment detector --register {name}\n"
