@@ -1,6 +1,6 @@
 # One image for every process of a cluster: Ray head and workers, the Prefect worker, MLflow's server. This guarantees
 # the same Ray version and Python minor version everywhere, which Ray requires.
-#   docker build -f infra/Dockerfile -t gwm:0.5.0 .
+#   docker build -f infra/Dockerfile -t gwm:0.6.0 .
 FROM python:3.11.14-slim-bookworm
 
 RUN apt-get update \

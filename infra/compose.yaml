@@ -9,7 +9,7 @@
 name: gwm
 
 x-gwm: &gwm
-  image: gwm:0.5.0
+  image: gwm:0.6.0
   pull_policy: never # `prefect` builds it; several builds of one tag would collide
   restart: unless-stopped
   volumes: [data:/data]

@@ -28,7 +28,7 @@ spec:
         restartPolicy: Never # the operator replaces a failed pod, and Ray's autoscaler expects one node per pod
         containers:
           - name: ray-head
-            image: gwm:0.5.0
+            image: gwm:0.6.0
             env: &env
               - {name: GWM_RAY_ADDRESS, value: auto} # for commands in the pod
               # Pods share no disk. Enter a bucket for the checkpoints: training stops if a worker cannot reach them.
@@ -55,7 +55,7 @@ spec:
           restartPolicy: Never
           containers:
             - name: ray-worker
-              image: gwm:0.5.0
+              image: gwm:0.6.0
               env: *env
               envFrom: *credentials
               resources:
@@ -73,7 +73,7 @@ spec:
           restartPolicy: Never
           containers:
             - name: ray-worker
-              image: gwm:0.5.0
+              image: gwm:0.6.0
               env: *env
               envFrom: *credentials
               resources:

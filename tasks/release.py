@@ -16,7 +16,7 @@ from typing import Any
 
 from tasks.errors import NewerReleaseError
 
-RELEASE = "0.5.0"
+RELEASE = "0.6.0"
 """The latest release. Use it, not ``VERSION``, to decide whether a stored result is outdated."""
 
 VERSION_VARIABLE = "GWM_BUILD_VERSION"
@@ -31,10 +31,10 @@ def find_version(root: Path) -> str:
     """Return the PEP 440 version of the project whose packages are in the folder ``root``.
 
     ============================================  ================================
-    the sources of the release, however obtained  ``0.5.0``
-    any other commit, here the 813th              ``0.6.0.dev813+g4379383ab``
-    a shallow clone, which cannot count commits   ``0.6.0.dev0+g4379383ab``
-    sources without git, by their hash            ``0.6.0.dev0+src51c0e7d2a``
+    the sources of the release, however obtained  ``0.6.0``
+    any other commit, here the 813th              ``0.7.0.dev813+g4379383ab``
+    a shallow clone, which cannot count commits   ``0.7.0.dev0+g4379383ab``
+    sources without git, by their hash            ``0.7.0.dev0+src51c0e7d2a``
     an installed wheel                            the version it was built with
     ============================================  ================================
     """

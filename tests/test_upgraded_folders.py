@@ -108,7 +108,7 @@ def settings(then: Path) -> Settings:
     return Settings(train_workers=0, train_threads=1, device="cpu")
 
 
-@pytest.mark.parametrize("release", ["5ddf9ff", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", ["5ddf9ff", "0.4.0", "0.5.0", "0.6.0"])
 def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Settings) -> None:
     recorded = np.load("gwm_answers.npz")
     mlflow.set_tracking_uri(settings.tracking_uri)
@@ -121,7 +121,7 @@ def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Se
     )
 
 
-@pytest.mark.parametrize("release", ["5ddf9ff", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", ["5ddf9ff", "0.4.0", "0.5.0", "0.6.0"])
 def test_an_unfinished_default_training_continues_although_its_teacher_has_changed(
     then: Path, settings: Settings
 ) -> None:

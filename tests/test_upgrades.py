@@ -99,7 +99,7 @@ def unfinished(then: Path, preset: str) -> str:
 
 def test_there_is_a_sample_of_each() -> None:
     """``docs/development.md`` says how to make one. Each release needs its own."""
-    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, "0.2.0", "0.4.0", "0.5.0"} <= set(NAMES)
+    assert {FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, "0.2.0", "0.4.0", "0.5.0", "0.6.0"} <= set(NAMES)
     assert VERSION != RELEASE or RELEASE in NAMES
 
 
@@ -211,8 +211,9 @@ def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Se
     assert ("model", "models:/things/1") in [(link.kind, link.name) for link in trace(str(clip.folder), settings).links]
 
 
-@pytest.mark.parametrize("release", [FOURTH, FIFTH], indirect=True)
+@pytest.mark.parametrize("release", [FOURTH, FIFTH, "0.6.0"], indirect=True)
 def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: Settings) -> None:
+    """From 0.6.0 on, it is a detector."""
     recorded = np.load("student_answers.npz")
     mlflow.set_tracking_uri(settings.tracking_uri)
     found = mlflow.pyfunc.load_model("models:/cameras/1").predict(recorded["images"])

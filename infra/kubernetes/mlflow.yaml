@@ -31,7 +31,7 @@ spec:
       securityContext: {fsGroup: 1000} # lets the image's user write to the volume
       containers:
         - name: mlflow
-          image: gwm:0.5.0
+          image: gwm:0.6.0
           command: [python, -m, pipelines.runtime.start_server]
           args:
             - mlflow

@@ -24,7 +24,7 @@ spec:
       securityContext: {fsGroup: 1000} # lets the image's user write to the volume
       containers:
         - name: worker
-          image: gwm:0.5.0
+          image: gwm:0.6.0
           command:
             - sh
             - -ec
