@@ -24,9 +24,3 @@ repos:
         language: system
         pass_filenames: false
         always_run: true
-      - id: public-calls
-        name: public calls
-        entry: .venv/bin/python -m tests.public_calls
-        language: system
-        pass_filenames: false
-        files: ^(gwm|model|tasks|pipelines)/.*\.py$

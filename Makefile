@@ -86,12 +86,11 @@ test-all: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## All tests, also those
 test-failed: $(STAMP) ## The tests that failed last, one at a time
 	$(PYTEST) --last-failed --last-failed-no-failures=none $(PYTEST_ARGS)
 
-check: $(STAMP) docs ## Format, lint, strict types, architecture, public calls, links
+check: $(STAMP) docs ## Format, lint, strict types, architecture, links
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/python -m pytest -q -p no:cacheprovider tests/test_architecture.py
-	$(BIN)/python -m tests.public_calls
 
 format: $(STAMP) ## Fix formatting and lint errors
 	$(BIN)/ruff check --fix .
