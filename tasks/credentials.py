@@ -2,11 +2,12 @@
 
 A URI is concealed where it enters the program, and revealed only to open it::
 
-    https://ann:pw@host/a.mp4?v=2&token=abc    https://REDACTED-5f1c09d2@host/a.mp4?v=2&token=REDACTED-90be17aa
+    https://ann:pw@host/s/abc/a.mp4?k=2    https://REDACTED-5f1c09d2@host/REDACTED-90be17aa31c4/a.mp4?k=REDACTED-...
 
-The digits are a hash of the address and of the user name or token, which may select the file, so different sources
-keep different names. A password is not part of that hash. The secrets stay in the memory of the process; another
-process gets them with a pickled URI, or from ``GWM_SECRET_URIS``.
+Any part of a web address may grant access, so it keeps only its host, its file name and the names of its parameters.
+The digits are a hash of the host and of the user name, folder or value, which may select the file, so different
+sources keep different names. A password is not part of that hash. The secrets stay in the memory of the process;
+another process gets them with a pickled URI, or from ``GWM_SECRET_URIS``.
 """
 
 from __future__ import annotations
@@ -26,7 +27,14 @@ SECRET_URIS = "GWM_SECRET_URIS"
 
 STREAM_SCHEMES = re.compile(r"rtsps?|rtspu|rtmp[a-z]*|s?rtp|srt|rist|udp|mms[ht]?|onvif|dvrip|wh[ie]p")
 _PUBLIC_USER_SCHEMES = re.compile(r"ssh|sftp|(web)?hdfs|az|abfss?|wasbs?|oci")  # a login or container before the @
-_MARKER = re.compile(r"REDACTED-[0-9a-f]{8}")
+_PUBLIC_PATH_HOSTS = re.compile(r"github\.com|download\.(pytorch\.org|openmmlab\.com)|dl\.fbaipublicfiles\.com")
+_LOOPBACK = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:\d+)?")
+_MARKER = re.compile(r"REDACTED-[0-9a-f]{8}(?:[0-9a-f]{4})?")
+_WEB_PATH = re.compile(r"(?P<known>(?:.*REDACTED-\w+)?/)(?:(?P<folder>.+)/)?(?P<name>[^/]*)", re.DOTALL)
+_FILE_NAME = re.compile(r".+\.[A-Za-z0-9]{1,12}|[a-z]{0,12}")  # or a word, such as download
+_QUERY_ITEM = re.compile(r"(?<=[?&;#])(?P<name>[\w.%\[\]-]{1,40}=(?=[^=?&;#]))?(?P<value>[^?&;#]+)")
+_STREAM_TOKEN = re.compile(r"[^/]{16,}")
+_CHANNEL = re.compile(r"\d{1,4}")
 _SCHEME = r"(?:[a-z][a-z0-9+.-]{0,30}://|(?:https?|s?ftp|s3|rtsps?|rtmps?):/)"  # pathlib turns // into /
 _URI_IN_TEXT = re.compile(rf"{_SCHEME}\S*[^\s.,:;'\")>]", re.IGNORECASE)
 _CHAIN_LINK = re.compile(rf"(::(?={_SCHEME}))", re.IGNORECASE)
@@ -41,10 +49,13 @@ _SECRET_NAME = re.compile(
 _PARAMETER_NAME = re.compile(r"(?<=[?&;#])([\w.%\[\]-]+)=")
 _STREAM_PARAMETER_NAME = re.compile(r"(?<=[?&;#/_])([\w.-]+)=")  # recorders put them into the path
 _ADDRESS_VARIABLE = re.compile(r"(GWM|MLFLOW|PREFECT|RAY|AWS|HF)_\w*(UR[IL]S?|ADDRESS|ENDPOINT|FOOTAGE)|\w+_PROXY")
+_SERVER_VARIABLE = re.compile(r"\w*(MLFLOW|PREFECT|RAY)_\w*")
 _MIN_BARE_LENGTH = 8  # a shorter secret outside its URI cannot be told from an ordinary word
 
 _secrets: dict[tuple[str, str], str] = {}  # by host and marker, so that no record can send one to another host
 _fragments: dict[str, str] = {}  # what libraries may quote of a secret, and its replacement
+_source_hosts: set[str] = set()  # of the addresses whose path or query was concealed
+_server_hosts: set[str] = set()  # of MLflow, Prefect and Ray, whose links in messages must stay usable
 
 
 class _Parts(NamedTuple):
@@ -69,8 +80,15 @@ class RedactedError(Exception):
 
 def conceal(uri: str) -> str:
     """Return a URI with markers for its secrets, which ``reveal`` can then restore. Other text is unchanged."""
-    hidden = _map_links(uri, lambda parts: _hide(parts, _remember)) if ":/" in uri else uri
+    if ":/" not in uri:
+        return uri
+    hidden = _map_links(conceal_credentials(uri), lambda parts: _hide_location(parts, _remember_location))
     return _Concealed(hidden) if is_concealed(hidden) else uri
+
+
+def conceal_credentials(uri: str) -> str:
+    """Conceal only the login and the parameters with a secret's name. Stored hashes of addresses depend on this."""
+    return _map_links(uri, lambda parts: _hide(parts, _remember))
 
 
 def conceal_argument(argument: str) -> str:
@@ -104,7 +122,15 @@ def redact(text: str) -> str:
     _read_environment()
     for fragment in sorted((each for each in tuple(_fragments) if each in text), key=len, reverse=True):
         text = _fragments[fragment].join(re.split(rf"(?<![^\W_]){re.escape(fragment)}(?![^\W_])", text))
-    return _URI_IN_TEXT.sub(lambda found: _map_links(found[0], _hide), text) if ":/" in text else text
+    return _URI_IN_TEXT.sub(lambda found: _redact_uri(found[0]), text) if ":/" in text else text
+
+
+def _redact_uri(uri: str) -> str:
+    def hide(parts: _Parts) -> str:
+        is_server = parts.host in _server_hosts or _LOOPBACK.fullmatch(parts.host)
+        return "".join(parts) if is_server and parts.host not in _source_hosts else _hide_location(parts)
+
+    return _map_links(_map_links(uri, _hide), hide)
 
 
 def map_strings(value: Any, change: Callable[[str], str]) -> Any:
@@ -223,6 +249,39 @@ def _hide(parts: _Parts, keep: Callable[[str, str, str, bool], None] = lambda *_
     return f"{parts.scheme}{user}{parts.host}{rest}"
 
 
+def _hide_location(parts: _Parts, keep: Callable[[str, str, str, str], None] = lambda *_: None) -> str:
+    """Join the parts of a web or stream address with markers for what may be a token in its path and its query.
+
+    Existing markers stay, so an address that an earlier release concealed in part gets the same name as the complete
+    one. ``keep`` has the arguments of ``_remember_location``.
+    """
+
+    def marker(secret: str, before: str = "/") -> str:
+        if _MARKER.search(secret):
+            return secret
+        digest = hashlib.sha256(f"{parts.host} {secret}".encode(errors="replace")).hexdigest()
+        keep(parts.host, f"REDACTED-{digest[:12]}", secret, before)
+        return f"REDACTED-{digest[:12]}"
+
+    def item(found: re.Match[str]) -> str:
+        name = found["name"] or ""
+        is_selector = (is_stream or name == "stream=") and _CHANNEL.fullmatch(found["value"])
+        return found[0] if is_selector else name + marker(found["value"], name)
+
+    scheme = parts.scheme.partition(":")[0].lower()
+    is_stream = STREAM_SCHEMES.fullmatch(scheme)
+    if not is_stream and scheme not in ("http", "https"):
+        return "".join(parts)
+    path = re.split(r"[?;#]", parts.rest)[0]
+    query = _QUERY_ITEM.sub(item, parts.rest[len(path) :])
+    if is_stream:
+        path = _STREAM_TOKEN.sub(lambda found: marker(found[0]), path)
+    elif not _PUBLIC_PATH_HOSTS.fullmatch(parts.host) and (web := _WEB_PATH.fullmatch(path)):
+        folder = f"{marker(web['folder'])}/" if web["folder"] else ""
+        path = web["known"] + folder + (web["name"] if _FILE_NAME.fullmatch(web["name"]) else marker(web["name"]))
+    return f"{parts.scheme}{parts.user}{parts.host}{path}{query}"
+
+
 def _holds_secret(value: str) -> bool:
     """Return whether the value of a parameter is a JSON web token, a connection string, or a URI with a secret."""
     return bool(re.search(r"^eyJ[\w-]+\.|(?i:pwd|password|hmac)=", value)) or _map_links(value, _hide) != value
@@ -238,10 +297,18 @@ def _remember(host: str, marker: str, secret: str, is_user: bool) -> None:
         _fragments[f"{secret}@{host}"] = _fragments[f"{bare}@{host}"] = f"{marker}@{host}"
 
 
+def _remember_location(host: str, marker: str, secret: str, before: str) -> None:
+    """Most folders and values are ordinary words, so a message loses one only with the text ``before`` it."""
+    _secrets[host, marker] = secret
+    _source_hosts.add(host)
+    if before and len(secret) >= _MIN_BARE_LENGTH and re.search(r"[\dA-Z]", secret):
+        _fragments[before + secret] = before + marker
+
+
 def _read_environment() -> None:
     """Remember the secrets in the addresses of servers and proxies, and those of ``SECRET_URIS``."""
     for name in _address_variables(tuple(os.environ)):
-        _read_variable(os.environ.get(name, ""), is_list=name == SECRET_URIS)
+        _read_variable(name, os.environ.get(name, ""))
 
 
 @cache
@@ -250,6 +317,12 @@ def _address_variables(names: tuple[str, ...]) -> tuple[str, ...]:
 
 
 @cache
-def _read_variable(value: str, *, is_list: bool) -> None:
-    for uri in value.split() if is_list else [value]:
-        conceal(uri if ":/" in uri else f"tcp://{uri}")  # Ray's address and a proxy need no scheme
+def _read_variable(name: str, value: str) -> None:
+    if name == SECRET_URIS or name.endswith("FOOTAGE"):
+        for uri in value.split() if name == SECRET_URIS else [value]:
+            conceal(uri)
+        return
+    address = value if ":/" in value else f"tcp://{value}"  # Ray's address and a proxy need no scheme
+    conceal_credentials(address)
+    if _SERVER_VARIABLE.fullmatch(name) and (parts := _split(address)):
+        _server_hosts.add(parts.host)

@@ -33,6 +33,8 @@ from model.errors import WeightsError as WeightsError
 from tasks.credentials import map_strings, redact
 from tasks.text import plural
 
+_MAX_DESCRIBED = 10
+
 RejectionReason = Literal[
     "not_found",  # the source does not exist or is not readable
     "unavailable",  # transient: its disk or server is unreachable, or this machine is out of disk space or memory
@@ -98,6 +100,12 @@ def describe_unavailable(rejections: Iterable[Rejection]) -> str | None:
     """Describe the sources that are temporarily unavailable, with the first cause; None if there are none."""
     details = [rejection.detail for rejection in rejections if rejection.reason == "unavailable"]
     return f"{plural(len(details), 'source')} temporarily unavailable ({details[0]})" if details else None
+
+
+def describe_all(problems: Sequence[str]) -> str:
+    """Join the problems of several inputs for one message. Beyond a screenful, the rest are counted."""
+    more = f"; and {len(problems) - _MAX_DESCRIBED} more" if len(problems) > _MAX_DESCRIBED else ""
+    return "; ".join(problems[:_MAX_DESCRIBED]) + more
 
 
 class _RedactingError(GwmError):

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import pickle
+import re
 import traceback
 
 import pytest
 
-from tasks.credentials import conceal, is_concealed, redact, redacted_errors, reveal
+from tasks.credentials import conceal, conceal_credentials, is_concealed, redact, redacted_errors, reveal
 from tasks.errors import StorageError
 from tasks.experiment import resolve_experiment
 from tasks.storage import fsspec_view
@@ -40,6 +41,15 @@ SECRET = [
     "simplecache::zip://a.mp4::ftp://ann:hush1@camera.test/b.zip",
     "postgresql+psycopg2://ann:hush1#hush2@camera.test:5432/mlflow?sslpassword=hush3",
     "mssql+pyodbc://camera.test/?odbc_connect=UID%3Dann%3BPWD%3Dhush1",
+    "https://camera.test/s/hush1/download",
+    "https://camera.test/file/bot123:hush1/a.mp4",
+    "https://camera.test/hush1",
+    "https://camera.test:8000/ann@hush1.com//hush2/",
+    "https://camera.test/a.mp4?k=hush1&t=hush2&s=hush3&hm=hush4&oh=hush5&token=hush6",
+    "https://camera.test/a.mp4?hush1#hush2==",
+    "https://camera.test/a.mp4;id=hush1",
+    "zip://a.mp4::https://camera.test/hush1/b.zip",
+    "rtsps://camera.test:7441/hush1aBcDeFgHiJkL?k=hush2",
 ]
 PUBLIC = [
     "/data/ann:bob@home/a.mp4?token=1",
@@ -47,8 +57,9 @@ PUBLIC = [
     "models:/gwm@champion",
     "hf://owner/name@1234abc/model.safetensors",
     "s3://bucket/key=1/a&sig=2/frame@2x_??.png",
-    "https://host.test:8000/ann@example.com/a.mp4?raw=true&id=3",
-    "http://store:9000/bucket/a@2x.mp4",
+    "http://store:9000/a@2x.mp4",
+    "https://host.test/a.mkv#stream=1",
+    "https://github.com/owner/name/releases/download/v1/weights.pth",
     "http://[::1]:8000/a.mp4",
     "sftp://ann@host.test/a.mp4",
     "abfs://container@account.dfs.core.windows.net/a.mp4",
@@ -79,6 +90,21 @@ def test_a_token_tells_sources_apart_and_a_password_leaves_no_hash() -> None:
     assert conceal("https://ann:1@a.test/x?password=1") == conceal("https://ann:2@a.test/x?password=2")
     uris = ["https://ann:1@a.test/x?password=1", "https://ann:2@a.test/y?password=2"]
     assert [reveal(each) for each in [conceal(uri) for uri in uris]] == uris
+
+
+def test_a_web_address_keeps_its_host_and_file_name_and_its_identity_in_earlier_records() -> None:
+    uri = "https://ann:pw@a.test/s/Hush1234/a.mp4?v=2&token=abc"
+    stored = conceal_credentials(uri)
+    assert "/s/Hush1234/a.mp4?v=2&token=REDACTED" in stored
+    assert conceal(stored) == conceal(uri) != conceal(uri.replace("/s/", "/t/"))
+    assert re.fullmatch(r"https://M@a.test/M/a.mp4\?v=M&token=M", re.sub(r"REDACTED-\w+", "M", conceal(uri)))
+    assert "Hush" not in redact("Max retries exceeded with url: /s/Hush1234/a.mp4")
+
+
+def test_messages_keep_their_links_to_the_servers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GWM_MLFLOW_TRACKING_URI", "http://mlflow.test:5000")
+    links = "see http://mlflow.test:5000/#/experiments/1 and http://127.0.0.1:1/runs/flow-run/17"
+    assert redact(links) == links
 
 
 def test_a_record_can_not_send_a_secret_to_another_host() -> None:
