@@ -18,6 +18,7 @@ from tasks.experiment import ExperimentConfig, load_experiment, resolve_experime
 from tasks.ingest import is_camera_sample
 from tasks.promotion import last_judged_version, read_decisions, runner_up
 from tasks.registry import REALTIME, absolute_reference, find_version, is_no_model, read_experiment, resolve_model
+from tasks.registry._internal import find_damage
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import (
@@ -37,9 +38,10 @@ from tasks.training import (
 )
 from tasks.training._internal import (
     Override,
-    hardware_overrides,
+    cpu_batch_size,
     hold_out,
     inherited_overrides,
+    legacy_size_overrides,
     parse_overrides,
     read_preset,
     restoring_overrides,
@@ -108,7 +110,7 @@ def resolve(request: TrainingRequest, settings: Settings) -> ResolvedRun:
         )
         pins = resumed_pins(request, pins, next(filter(None, started), ()))
     run, *rivals = (run_on(pins) for run_on in runs_on)
-    return replace(run, rival=rivals[0]) if rivals else run
+    return replace(run, rival=rivals[0], _has_rival=True) if rivals else run
 
 
 def _candidates(request: TrainingRequest, settings: Settings) -> list[Choice]:
@@ -135,7 +137,8 @@ def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings
     if retraining := request.retraining:
         snapshot = open_dataset(pins[0].uri, pins[0].version)
         overrides += tuple(hold_out(choice.config(*overrides), choice.champion, snapshot))
-        name = name or generated_id(choice.config(*overrides), pins, choice.initial_model)
+        predecessor = choice.initial_model or retraining.lost_champion  # which may have had the same settings
+        name = name or generated_id(choice.config(*overrides), pins, predecessor)
         name = training_id_prefix(retraining.name) + name
     if request.refined_model:
         stages = choice.config(*overrides).stages()[1:]
@@ -152,6 +155,7 @@ def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings
         initial_model=choice.initial_model,
         training_id=name,
         sample=sample,
+        cpu_batch_size=cpu_batch_size(stages[0], choice.config(), overrides),
         register_as=request.register_as,
         workers=request.workers,
         is_retraining=request.retraining is not None,
@@ -162,7 +166,7 @@ def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings
 def _fitted_to_footage(
     choice: Choice, overrides: tuple[Override, ...], pins: Pins, settings: Settings
 ) -> tuple[ExperimentConfig, WindowSample | None]:
-    """Return the config with the settings that follow from footage and hardware, unless overridden, and its sample."""
+    """Return the config with the settings that follow from the footage, unless overridden, and its sample."""
     initial = choice.initial_model
     overrides = (*restoring_overrides(choice.config(), overrides, pins, initial, settings), *overrides)
     config = choice.config(*overrides)
@@ -170,8 +174,7 @@ def _fitted_to_footage(
     wanted = Training(
         experiment=config.stages()[0], datasets=pins, initial_model=initial and absolute_reference(initial)
     )
-    scaling = hardware_overrides(wanted, plan_training(config, sample).num_keyframes(pins), settings)
-    overrides = (*stored_gap_overrides(config, pins), *scaling, *overrides)
+    overrides = (*stored_gap_overrides(config, pins), *legacy_size_overrides(wanted, settings.runs_root), *overrides)
     config = choice.config(*overrides)
     if config.teacher.steps_per_keyframe:
         num_steps = unfinished_steps(settings.runs_root, wanted) or plan_training(config, sample).num_steps(pins)
@@ -232,12 +235,12 @@ def _challenger(
     if request.preset == AUTO and trained.name == name and not is_no_model(settings, find_version(champion, settings)):
         choice = replace(choice, overrides=(*inherited_overrides(trained, choice.config()), *overrides))
     wanted = choice.config(*choice.overrides)
-    if retraining.anew or not can_fine_tune(trained, wanted):
+    if retraining.anew:
         return choice
     rejected = runner_up(retraining.name, champion, settings)
-    if rejected and can_fine_tune(experiment_of(rejected, settings), wanted):
+    if rejected and not find_damage(rejected, settings) and can_fine_tune(experiment_of(rejected, settings), wanted):
         return replace(choice, initial_model=rejected)  # so that gains that are too small to measure add up
-    return replace(choice, initial_model=champion)
+    return replace(choice, initial_model=champion) if can_fine_tune(trained, wanted) else choice
 
 
 def inherited_preset(champion: ExperimentConfig | None, overrides: Sequence[str | Override]) -> str | None:

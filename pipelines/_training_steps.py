@@ -6,6 +6,7 @@ A retry repeats only the step that failed, and that step continues from what it 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from uuid import NAMESPACE_URL, uuid5
 
@@ -21,10 +22,11 @@ from tasks.distillation._internal import label_with_head
 from tasks.errors import StorageError
 from tasks.promotion import BenchmarkScores, DecisionRecord, Evidence, Verdict, apply_gate, judge_training
 from tasks.promotion._internal import ModelChoice, choose_model
-from tasks.registry import CHAMPION, find_alias, find_version, is_no_model
+from tasks.registry import CHAMPION, find_alias, find_version, is_no_model, open_run
+from tasks.registry._internal import find_damage
 from tasks.text import plural
-from tasks.training import TrainingProgress, TrainingResult, pin_dataset, train_stages
-from tasks.training._internal import Override, registered
+from tasks.training import TrainingProgress, TrainingResult, generated_id, pin_dataset, train_stages
+from tasks.training._internal import Override, adopt_curves, one_at_a_time, registered
 
 
 @dataclass(frozen=True)
@@ -56,6 +58,12 @@ def resolve_request(request: TrainingRequest) -> ResolvedRun:
         start = f", starting from {each.initial_model}" if each.initial_model else ""
         log_step(f"training {'a challenger of ' if request.retraining else ''}the preset {each.stages[0].name}{start}")
     return run
+
+
+def exclusive(run: ResolvedRun) -> AbstractContextManager[bool]:
+    """Wait for a process that runs the same training, whose stored results the steps then find."""
+    name = run.training_id or generated_id(run.stages[0], run.datasets, run.initial_model)
+    return one_at_a_time(name, f"process with the training {name}", load_settings())
 
 
 @task(**retried(5, 60))
@@ -121,6 +129,8 @@ def choose_better(run: ResolvedRun, head: TrainingResult, detector: TrainingResu
         with Progress("compare the detector with the head", key="choice") as progress:
             choice = choose_model(head, detector, run.plan, settings, progress)
     log_step(f"chose {choice.sentence}")
+    if choice.model.run_id and not choice.model.unsent:
+        adopt_curves(open_run(settings, choice.model.run_id), of_detector=choice.model is detector)
     model = choice.model if choice.model.unsent else registered(choice.model, settings, run.register_as)
     if model.reference:
         log_step(f"registered {model.reference}")
@@ -199,9 +209,24 @@ def train_preset(preset: str, overrides: Sequence[str | Override], dataset: str,
 
 @task(**retried(2, 10))
 def find_champion(model: str) -> str | None:
-    """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move; None if there is none."""
-    found = find_alias(load_settings(), name=model, alias=CHAMPION)
-    return found.reference if found else None
+    """Return the champion as ``models:/NAME/VERSION``, which unlike the alias can not move.
+
+    Returns None if there is none, or if its files are lost, so that a new model can replace it.
+    """
+    settings = load_settings()
+    found = find_alias(settings, name=model, alias=CHAMPION)
+    return found.reference if found and not find_damage(found.reference, settings) else None
+
+
+@task(**retried(2, 10))
+def find_lost_champion(model: str) -> str | None:
+    """Return the champion, with a warning, if its files are missing or damaged."""
+    settings = load_settings()
+    found = find_alias(settings, name=model, alias=CHAMPION)
+    if found is None or not (damage := find_damage(found.reference, settings)):
+        return None
+    get_run_logger().warning("%s; training a new champion", damage)
+    return found.reference
 
 
 @task(**retried(2, 10))

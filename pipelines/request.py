@@ -14,10 +14,14 @@ _DEFAULT_METHOD: MethodName = "gwm"
 
 @dataclass(frozen=True, kw_only=True)
 class Retraining:
-    """The registered name whose ``champion`` is challenged. With ``anew``, training does not start from it."""
+    """The registered name whose ``champion`` is challenged. With ``anew``, training does not start from it.
+
+    ``lost_champion`` takes the place of a champion whose files are missing or damaged.
+    """
 
     name: str
     champion: str | None = None
+    lost_champion: str | None = None
     anew: bool = False
 
 

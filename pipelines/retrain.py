@@ -2,11 +2,12 @@
 
 The amount of new footage is computed from the dataset and the promotion decisions in MLflow, not from this run's
 ingest. If a run is killed after its ingest, the next one therefore trains on that footage, and no challenger is judged
-twice.
+twice. Retrainings of one model take turns, so the later one trains only if footage is still new by then.
 """
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
@@ -51,6 +52,7 @@ from tasks.training import (
     discard_idle_trainings,
     discard_training,
 )
+from tasks.training._internal import TakenOverError, one_at_a_time
 
 ABANDONED_AFTER = timedelta(days=1)
 
@@ -105,11 +107,14 @@ def retrain_on_new_footage(
     recipe = RecipeRequest(weights=weights, keep_recipe=True, excerpts=True)
     policy = IngestPolicy(exclude=tuple(exclude or ()))
     request = TrainingRequest(datasets=[(dataset, None)], preset=preset, overrides=overrides or (), workers=workers)
-    with growth_deferred():
+    with growth_deferred(), ExitStack() as turn:
         # A subflow would block at its end while the Prefect server is down.
         ingested = ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything)
+        has_waited = turn.enter_context(one_at_a_time(f"models:/{model}", f"retraining of {model}", load_settings()))
         retrain = partial(_retrain, ingested=ingested, min_new_percent=min_new_percent, anew=anew, force=force)
         result = retrain(model, request, benchmark=benchmark, root=root)
+        if has_waited and result["outcome"] == "nothing new":
+            result["reason"] = f"another retraining of {model} has just ended, after which {result['reason']}"
         version = ingested["version"]
         if version is not None and needs_camera_model(steps.find_champion(model), dataset, version, overrides or []):
             for_cameras = replace(request, preset=REALTIME, overrides=camera_overrides(request.overrides))
@@ -136,16 +141,23 @@ def _retrain(
     version = ingested["version"]
     champion = steps.find_champion(name)
     is_due, cause = should_retrain(name, dataset, version, min_new_percent, wait_for=[ingested])
+    lost = steps.find_lost_champion(name) if champion is None and version is not None else None
+    if lost:
+        is_due, cause = True, f"the files of the champion {lost} are missing or damaged"
+    skipped = {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
     if version is None or not (is_due or force):
-        return {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
-    retraining = Retraining(name=name, champion=champion, anew=anew)
+        return skipped
+    retraining = Retraining(name=name, champion=champion, lost_champion=lost, anew=anew)
     datasets = [(dataset, version if force else None)]
     training_id = flow_run.id if force else None  # trains again even if the same training has finished
     request = replace(request, datasets=datasets, retraining=retraining, register_as=name, training_id=training_id)
 
     run = steps.resolve_request(request, wait_for=[cause])
     labels = steps.label_footage(run)
-    model = steps.train_models(run, labels)
+    try:
+        model = steps.train_models(run, labels)
+    except TakenOverError as error:  # by a machine that shares the runs, but not the home folder with its locks
+        return skipped | {"reason": str(error)}
     comparison = steps.compare_with_baseline(run, model, steps.score_on_benchmark(model, benchmark, root))
     decision = steps.decide_promotion(run, model, comparison)
     assert decision is not None

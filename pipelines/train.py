@@ -75,10 +75,11 @@ def train_gwm(
         workers=workers,
     )
     run = steps.resolve_request(request)
-    labels = steps.label_footage(run)
-    model = steps.train_models(run, labels)
-    comparison = steps.compare_with_baseline(run, model)
-    decision = steps.decide_promotion(run, model, comparison)
+    with steps.exclusive(run):
+        labels = steps.label_footage(run)
+        model = steps.train_models(run, labels)
+        comparison = steps.compare_with_baseline(run, model)
+        decision = steps.decide_promotion(run, model, comparison)
     result = report_training(labels, model, comparison, decision)
     if benchmark and root:
         result["scores"] = evaluate_model(result["registered"] or result["model"], benchmark, root)
@@ -116,10 +117,11 @@ def refine_model(
         workers=workers,
     )
     run = steps.resolve_request(request)
-    labels = steps.label_footage(run)
-    refined = steps.train_model(run, wait_for=[labels])
-    comparison = steps.compare_with_baseline(run, refined)
-    decision = steps.decide_promotion(run, refined, comparison)
+    with steps.exclusive(run):
+        labels = steps.label_footage(run)
+        refined = steps.train_model(run, wait_for=[labels])
+        comparison = steps.compare_with_baseline(run, refined)
+        decision = steps.decide_promotion(run, refined, comparison)
     return report_training(labels, refined, comparison, decision)
 
 

@@ -12,7 +12,9 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping
+import textwrap
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -32,10 +34,10 @@ from model.weights import fit_state_dict
 from tasks._legacy.settings import LEGACY_PROVENANCE_KEYS, without_keys
 from tasks.dataset import DatasetPin
 from tasks.documents import load_json
-from tasks.errors import ModelNotFoundError, WeightsError
+from tasks.errors import GwmError, ModelNotFoundError, NewerReleaseError, WeightsError, printable
 from tasks.experiment import ExperimentConfig
 from tasks.release import refuse_newer
-from tasks.storage import Location, location
+from tasks.storage import Location, hash_file, location
 from tasks.weights import MOTION_MODEL, THINGS_MODEL, model_location
 from tasks.weights.features import fetch_backbone
 
@@ -43,6 +45,24 @@ WEIGHTS_FILE = "model.safetensors"
 DESCRIPTION_FILE = "model.json"
 _FORMAT = 1
 _ROLES = "segment_roles"  # absent in models of earlier releases and in imported ones
+_MAX_BYTES = {DESCRIPTION_FILE: 1 << 20, WEIGHTS_FILE: 2 << 30}
+_MAX_CAUSE_CHARACTERS = 300
+_UNKNOWN_KEY_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a pydantic model, and of a dataclass
+
+
+class DamagedModelError(WeightsError, ModelNotFoundError):
+    """A file of a model is missing or unusable. ``damage`` names the file and what is wrong with it."""
+
+    def __init__(self, damage: str, advice: str = "copy the model again, or restore it from a backup") -> None:
+        super().__init__(printable(damage), advice)
+        self.damage: str = self.args[0]
+
+    def __str__(self) -> str:
+        return "; ".join(self.args)
+
+
+class ForeignModelError(DamagedModelError):
+    """A model may be whole, but this release does not know all of its settings."""
 
 
 class Provenance(BaseModel):
@@ -75,6 +95,16 @@ class Provenance(BaseModel):
     @classmethod
     def _drop_legacy_keys(cls, record: Any) -> Any:
         return without_keys(record, LEGACY_PROVENANCE_KEYS) if isinstance(record, Mapping) else record
+
+
+class _Description(BaseModel):
+    """The entries of ``model.json`` that are read."""
+
+    format: int
+    experiment: dict[str, Any]
+    provenance: Provenance
+    weights_sha256: str
+    segment_roles: SegmentRoles | None = None
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -156,7 +186,7 @@ def pack_model(
 def copy_model(source: Location, target: Path) -> None:
     """Copy a model's two files, byte for byte, into a local folder."""
     for name in (WEIGHTS_FILE, DESCRIPTION_FILE):
-        (location(target) / name).write_bytes((source / name).read_bytes())
+        (location(target) / name).write_bytes(_checked_file(source, name).read_bytes())
 
 
 def same_architecture(first: ExperimentConfig, second: ExperimentConfig) -> bool:
@@ -200,18 +230,26 @@ def read_model_files(folder: Location | str | None) -> ModelFiles:
 
     Raises:
         ModelNotFoundError: The folder holds no model.
-        WeightsError: The weights do not match the SHA-256 in ``model.json``.
+        WeightsError: One of its files is damaged.
     """
     place = folder if isinstance(folder, Location) else model_location(folder or str(MOTION_MODEL))
-    description = read_description(place)
-    weights = (place / WEIGHTS_FILE).read_bytes()
-    digest = hashlib.sha256(weights).hexdigest()
+    description = verify_model(place)
+    return ModelFiles(folder=place, description=description, weights=(place / WEIGHTS_FILE).read_bytes())
+
+
+def verify_model(folder: Location) -> dict[str, Any]:
+    """Return the description of a model whose weights match it; raises DamagedModelError otherwise."""
+    description = read_description(folder)
+    _experiment_of(description, folder)
+    weights = _checked_file(folder, WEIGHTS_FILE)
+    with weights.open_input() as stream:
+        digest = hash_file(stream)
     if digest != description["weights_sha256"]:
-        raise WeightsError(
-            f"{(place / WEIGHTS_FILE).uri} has SHA-256 {digest}, its description says {description['weights_sha256']}: "
-            "the file was altered or only partly copied; copy the model again"
+        raise DamagedModelError(
+            f"{weights.uri} has SHA-256 {digest}, its description says {description['weights_sha256'][:64]}: "
+            "the file was altered or only partly copied"
         )
-    return ModelFiles(folder=place, description=description, weights=weights)
+    return description
 
 
 def load_model(source: ModelFiles | Location | str | None, *, device: str | torch.device = "cpu") -> LoadedModel:
@@ -226,7 +264,8 @@ def load_model(source: ModelFiles | Location | str | None, *, device: str | torc
     """
     files = source if isinstance(source, ModelFiles) else read_model_files(source)
     experiment = _experiment_of(files.description, files.folder)
-    method = build_method(experiment.method)
+    with _reading(files.folder / DESCRIPTION_FILE):
+        method = build_method(experiment.method)
     method.attach_backbone(fetch_backbone)
     fit_state_dict(method, unpack_weights(files.weights, files.folder), source=files.folder.uri)
     return LoadedModel(
@@ -245,20 +284,57 @@ def is_model(folder: Location) -> bool:
 
 
 def read_description(folder: Location) -> dict[str, Any]:
-    """Return the content of ``model.json``; raises ModelNotFoundError if it is absent or not ours."""
+    """Return the content of ``model.json``; raises ModelNotFoundError without it, and WeightsError if damaged."""
     if not is_model(folder):
         raise ModelNotFoundError(
             f"no model at {folder.uri}: expected a folder with {DESCRIPTION_FILE} and {WEIGHTS_FILE}, "
             "as a training run leaves it"
         )
-    description = load_json((folder / DESCRIPTION_FILE).read_bytes(), (folder / DESCRIPTION_FILE).uri)
-    if not isinstance(description, dict) or "format" not in description:
-        raise ModelNotFoundError(
-            f"{(folder / DESCRIPTION_FILE).uri} does not describe a model of gwm: expected a file that training wrote"
-        )
-    writer = description.get("provenance", {}).get("code_version")
-    refuse_newer(description["format"], _FORMAT, (folder / DESCRIPTION_FILE).uri, writer)
+    file = _checked_file(folder, DESCRIPTION_FILE)
+    content = file.read_bytes()
+    with _reading(file):
+        description = load_json(content, DESCRIPTION_FILE)
+        if not isinstance(description, dict) or "format" not in description:
+            raise DamagedModelError(f"{file.uri} does not describe a model of gwm: expected a file that training wrote")
+        provenance = description.get("provenance")
+        writer = provenance.get("code_version") if isinstance(provenance, dict) else None
+        refuse_newer(description["format"], _FORMAT, file.uri, writer)
+        _Description.model_validate(description)
     return description
+
+
+def _checked_file(folder: Location, name: str) -> Location:
+    """Return one of a model's files; raises DamagedModelError if it is missing or too large to be read."""
+    file = folder / name
+    if not file.exists() or file.is_folder():
+        raise DamagedModelError(f"{file.uri} is missing")
+    if (size := file.size()) > _MAX_BYTES[name]:
+        raise DamagedModelError(f"{file.uri} has {size} bytes: expected at most {_MAX_BYTES[name]}")
+    return file
+
+
+@contextmanager
+def _reading(file: Location) -> Iterator[None]:
+    """Turn whatever the content of a description causes in the block into one line that names the file."""
+    try:
+        yield
+    except (NewerReleaseError, DamagedModelError):
+        raise
+    except ValidationError as error:
+        faults = error.errors(include_input=False)
+        cause = _brief("; ".join(f"{'.'.join(map(str, each['loc']))}: {each['msg']}" for each in faults))
+        if all(each["type"] in _UNKNOWN_KEY_ERRORS for each in faults):
+            raise ForeignModelError(
+                f"{file.uri} was made by another release, and has keys that this one does not know ({cause})",
+                "install the release that trained the model",
+            ) from error
+        raise DamagedModelError(f"{file.uri} is damaged ({cause})") from error
+    except (GwmError, ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RuntimeError) as error:
+        raise DamagedModelError(f"{file.uri} is damaged ({_brief(str(error))})") from error
+
+
+def _brief(text: str) -> str:
+    return textwrap.shorten(text, _MAX_CAUSE_CHARACTERS, placeholder=" ...")
 
 
 def read_experiment(folder: Location) -> ExperimentConfig:
@@ -283,21 +359,13 @@ def unpack_weights(weights: bytes, source: Location) -> dict[str, Tensor]:
     try:
         return load_safetensors(weights)
     except SafetensorError as error:
-        raise WeightsError(f"{source.uri}: {WEIGHTS_FILE} is damaged ({error}); copy the model again") from error
+        raise DamagedModelError(f"{source.uri}: {WEIGHTS_FILE} is damaged ({_brief(str(error))})") from error
 
 
 def _roles_of(description: dict[str, Any]) -> SegmentRoles | None:
-    found = description.get(_ROLES)
-    if found is None:
-        return None
-    evidence = {name: tuple(values) for name, values in found.get("evidence", {}).items()}
-    return SegmentRoles(**{**found, "num_foreground": tuple(found["num_foreground"]), "evidence": evidence})
+    return _Description.model_validate(description).segment_roles
 
 
 def _experiment_of(description: dict[str, Any], folder: Location) -> ExperimentConfig:
-    try:
+    with _reading(folder / DESCRIPTION_FILE):
         return ExperimentConfig.model_validate(description["experiment"])
-    except ValidationError as error:
-        raise ModelNotFoundError(
-            f"{folder.uri} was made by another release, its experiment has keys that this one does not know: {error}"
-        ) from error

@@ -13,26 +13,40 @@ A model reference is one of::
 from __future__ import annotations
 
 import hashlib
+import json
 import logging
 import re
+import shlex
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from tasks.errors import ModelNotFoundError, StorageError
 from tasks.registry._bundled import NO_MODEL, REALTIME, bundled_files, is_bundled, no_model_files
-from tasks.registry._model_files import DESCRIPTION_FILE, copy_model, is_model
+from tasks.registry._model_files import (
+    DESCRIPTION_FILE,
+    DamagedModelError,
+    ForeignModelError,
+    copy_model,
+    is_model,
+    read_description,
+    verify_model,
+)
 from tasks.registry._pyfunc import log_model
 from tasks.registry._runs import find_or_create_run, mlflow_client, mlflow_errors, open_run
 from tasks.registry._versions import (
     ARTIFACT_NAME,
+    CHAMPION,
     NO_MODEL_TAG,
+    PREVIOUS,
     RIVAL,
     RegisteredModel,
     as_registered,
     existing_models,
+    find_alias,
     find_version,
     list_models,
     lists_gwm,
@@ -118,7 +132,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
     """Return a local folder with the model's two files; remote models are cached in the home folder.
 
     Other machines may not see that folder: send them ``read_model_files(folder)``.
-    Raises ModelNotFoundError, which lists the existing models.
+    Raises ModelNotFoundError, which lists the existing models, or WeightsError if the files are missing or damaged.
     """
     if is_bundled(reference):
         files = bundled_files()
@@ -126,7 +140,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
     if reference == REALTIME:
         logger.warning("using the model in the folder ./realtime; rename it to use the bundled model of that name")
     if reference.startswith("models:/"):
-        return _fetch_from_mlflow(find_version(reference, settings).artifact_uri, reference, settings)
+        return _fetch_version(find_version(reference, settings), settings)
     if run := _RUN_REFERENCE.match(reference):
         try:
             with mlflow_errors(f"find run {run['run']}"):
@@ -139,12 +153,42 @@ def resolve_model(reference: str, settings: Settings) -> Path:
         if is_model(folder) and folder.is_local:
             return folder.local_path
         if is_model(folder):
-            key = (folder / DESCRIPTION_FILE).read_bytes()
-            return _cached(key, settings, partial(copy_model, folder))
+            key = json.dumps(read_description(folder)).encode()
+            return _cached(key, settings, partial(copy_model, folder), stored_at=folder.uri)
     raise ModelNotFoundError(
         f"no model at {place.uri}: expected {REALTIME}, a folder with {DESCRIPTION_FILE}, the folder of a finished "
         f"training run, or one of {existing_models(settings)}"
     )
+
+
+def find_damage(reference: str, settings: Settings) -> str | None:
+    """Return what is wrong with the stored files of a model; None if they are whole, or can not be checked now."""
+    with suppress(ModelNotFoundError, StorageError):
+        try:
+            resolve_model(reference, settings)
+        except DamagedModelError as error:
+            return None if isinstance(error, ForeignModelError) else error.damage
+    return None
+
+
+def _fetch_version(version: RegisteredModel, settings: Settings) -> Path:
+    try:
+        return _fetch_from_mlflow(version.artifact_uri, version.reference, settings)
+    except ForeignModelError:
+        raise
+    except DamagedModelError as error:
+        raise DamagedModelError(error.damage, _way_on(version, settings)) from error
+
+
+def _way_on(lost: RegisteredModel, settings: Settings) -> str:
+    """Return what a user can do about a version whose files are missing or damaged."""
+    if CHAMPION not in lost.aliases:
+        return "restore the files from a backup, or use another version"
+    advice = f"restore the files from a backup, or train a new champion by `gwm retrain` with `--register {lost.name}`"
+    previous = find_alias(settings, name=lost.name, alias=PREVIOUS)
+    if previous and previous.version != lost.version and not find_damage(previous.reference, settings):
+        return f"{advice}, or return to version {previous.version} by `gwm rollback {shlex.quote(lost.name)}`"
+    return advice
 
 
 def _write_files(files: Mapping[str, bytes], folder: Path) -> None:
@@ -164,41 +208,63 @@ def _download(uri: str, reference: str, settings: Settings) -> Path:
     def download(target: Path) -> None:
         import mlflow.artifacts  # local: see mlflow_client in _runs.py
 
-        with mlflow_errors(f"fetch {uri}"):
-            mlflow.artifacts.download_artifacts(
-                artifact_uri=uri, dst_path=str(target), tracking_uri=settings.tracking_uri
-            )
+        try:
+            with mlflow_errors(f"fetch {uri}"):
+                mlflow.artifacts.download_artifacts(uri, dst_path=str(target), tracking_uri=settings.tracking_uri)
+        except StorageError:
+            with mlflow_errors(f"list {uri}"):  # which succeeds if the store is reachable
+                if mlflow.artifacts.list_artifacts(uri, tracking_uri=settings.tracking_uri):
+                    raise
 
     try:
-        fetched = _cached(f"{settings.tracking_uri} {uri}".encode(), settings, download)
+        return _cached(f"{settings.tracking_uri} {uri}".encode(), settings, download, stored_at=uri)
     except StorageError as error:
-        raise ModelNotFoundError(
-            f"no model at {reference!r}: {error}; expected a run that trained to its end, or "
-            f"{existing_models(settings)}"
-        ) from error
-    found = next(iter(sorted(fetched.rglob(DESCRIPTION_FILE))), None)
-    if found is None:
-        raise ModelNotFoundError(f"{reference!r} holds no {DESCRIPTION_FILE}: it was not logged by this project")
-    return found.parent
+        raise ModelNotFoundError(f"no model at {reference!r}: {error}") from error
+    except ForeignModelError:
+        raise
+    except DamagedModelError as error:
+        advice = "expected a run that trained to its end, or its files restored from a backup"
+        raise DamagedModelError(f"the files of {reference} are missing or damaged: {error.damage}", advice) from error
 
 
-def _cached(key: bytes, settings: Settings, fetch: Callable[[Path], None]) -> Path:
-    """Return the cache folder for ``key``. On a miss, ``fetch`` fills a temporary one that is renamed atomically."""
+def _cached(key: bytes, settings: Settings, fetch: Callable[[Path], None], stored_at: str | None = None) -> Path:
+    """Return the folder of the model that is cached under ``key``.
+
+    If it is absent or damaged, ``fetch`` fills a temporary folder, which is verified and renamed atomically. Errors
+    name the files in ``stored_at``.
+    """
     target = settings.home_path / "models" / hashlib.sha256(key).hexdigest()[:16]
     if target.exists():
-        target.touch()  # eviction is least recently used first
-    else:
-        target.parent.mkdir(exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".fetch-", dir=target.parent) as folder:
-            whole = Path(folder) / "whole"
-            whole.mkdir()
-            fetch(whole)
-            try:
-                whole.rename(target)
-            except OSError:
-                if not target.exists():  # else another process was faster
-                    raise
-        fetched = sorted(target.parent.glob("[0-9a-f]*"), key=lambda folder: folder.stat().st_mtime)
-        for old in fetched[:-MODELS_KEPT]:
-            shutil.rmtree(old, ignore_errors=True)
-    return target
+        with suppress(DamagedModelError):
+            found = _verified(target)
+            target.touch()  # eviction is least recently used first
+            return found
+        shutil.rmtree(target, ignore_errors=True)
+    target.parent.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".fetch-", dir=target.parent) as folder:
+        whole = Path(folder) / "whole"
+        whole.mkdir()
+        fetch(whole)
+        found = _verified(whole, stored_at).relative_to(whole)
+        try:
+            whole.rename(target)
+        except OSError:
+            if not target.exists():  # else another process was faster
+                raise
+    fetched = sorted(target.parent.glob("[0-9a-f]*"), key=lambda folder: folder.stat().st_mtime)
+    for old in fetched[:-MODELS_KEPT]:
+        shutil.rmtree(old, ignore_errors=True)
+    return target / found
+
+
+def _verified(copy: Path, stored_at: str | None = None) -> Path:
+    """Return the model's folder within a copy of ``stored_at``; raises DamagedModelError unless it is whole."""
+    description = min(copy.rglob(DESCRIPTION_FILE), default=None)
+    if description is None:
+        raise DamagedModelError(f"{stored_at or copy} holds no {DESCRIPTION_FILE}")
+    try:
+        verify_model(location(description.parent))
+    except DamagedModelError as error:
+        root = copy / ARTIFACT_NAME if (copy / ARTIFACT_NAME).is_dir() else copy  # MLflow may keep the last folder
+        raise type(error)(error.damage.replace(str(root), stored_at or str(root)), error.args[1]) from error
+    return description.parent

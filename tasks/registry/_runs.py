@@ -61,18 +61,32 @@ class TrackedRun:
         self._client = client
         self.run_id = run_id
         self._prefix = ""
+        self._metric_prefix = ""
 
     def _part(self, name: str) -> TrackedRun:
         """Return a handle for a further model of the run, whose metrics, files and tags get the prefix ``name/``."""
         part = TrackedRun(self._client, self.run_id)
-        part._prefix = f"{name}/"
+        part._prefix = part._metric_prefix = f"{name}/"
         return part
+
+    def _with_curves(self, name: str) -> TrackedRun:
+        """Return a handle whose metrics alone get the prefix ``name/``."""
+        part = TrackedRun(self._client, self.run_id)
+        part._metric_prefix = f"{name}/"
+        return part
+
+    def _read_curves(self, prefix: str) -> list[MetricPoint]:
+        """Return all points of the metrics whose names start with ``prefix``."""
+        with self._request("read metrics"):
+            keys = [key for key in self._client.get_run(self.run_id).data.metrics if key.startswith(prefix)]
+            found = [each for key in keys for each in self._client.get_metric_history(self.run_id, key)]
+        return [MetricPoint(key=it.key, value=it.value, step=it.step, timestamp_ms=it.timestamp) for it in found]
 
     def send(self, points: Sequence[MetricPoint]) -> None:
         """Log metric points; sending a point again changes nothing. Raises StorageError."""
         from mlflow.entities import Metric  # local: see mlflow_client
 
-        rows = [Metric(self._prefix + point.key, point.value, point.timestamp_ms, point.step) for point in points]
+        rows = [Metric(self._metric_prefix + it.key, it.value, it.timestamp_ms, it.step) for it in points]
         with self._request("log metrics"):
             for start in range(0, len(rows), _BATCH_LIMIT):
                 self._client.log_batch(self.run_id, metrics=rows[start : start + _BATCH_LIMIT])

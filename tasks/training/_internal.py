@@ -16,20 +16,25 @@ from tasks.training.data._internal import (
 )
 from tasks.training.driver._continuation import hold_out, inherited_overrides, stored_gap_overrides
 from tasks.training.driver._former import restoring_overrides
-from tasks.training.driver._scaling import hardware_overrides
+from tasks.training.driver._scaling import cpu_batch_size, legacy_size_overrides
 from tasks.training.driver._train import registered
+from tasks.training.state._internal import TakenOverError, adopt_curves, one_at_a_time
 
 __all__ = [
     "HEAD_PREFIX",
     "Motion",
     "Override",
-    "hardware_overrides",
+    "TakenOverError",
+    "adopt_curves",
+    "cpu_batch_size",
     "head_key",
     "hold_out",
     "inherited_overrides",
     "is_alone",
+    "legacy_size_overrides",
     "moves",
     "near_objects",
+    "one_at_a_time",
     "parse_overrides",
     "read_footage",
     "read_preset",

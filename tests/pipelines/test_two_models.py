@@ -17,8 +17,7 @@ from tasks.ingest_options import RecipeRequest
 from tasks.promotion import read_decisions
 from tasks.registry import list_models, load_model, open_run, read_description, resolve_model
 from tasks.storage import location
-from tasks.training import RunFolder, Training, plan_training, teacher_key
-from tasks.training.driver import _scaling
+from tasks.training import plan_training, teacher_key
 from tasks.weights import GWM_MODEL
 from tests.tasks.ingest.test_excerpts import ingest
 from tests.tasks.support import passing_ball
@@ -50,23 +49,6 @@ def test_both_are_trained_unless_the_request_fits_only_one(tmp_path, monkeypatch
         assert [each.name for each in presets_of(dataset, **fields)] == names, fields
     for each in presets_of(dataset, overrides=["optimisation.num_steps=7", "teacher.max_frames=99"]):
         assert (each.optimisation.num_steps, each.teacher.max_frames) == (7, 99)
-
-
-def test_gpus_get_a_larger_training_and_an_interrupted_one_keeps_its_size(tmp_path, monkeypatch):
-    dataset = write_dataset(tmp_path / "dataset", num_frames=(12,))
-    monkeypatch.setattr(_scaling, "_WIDE_KEYFRAMES", 1)
-
-    def size_with(num_gpus, *overrides):
-        monkeypatch.setattr(_scaling, "_count_gpus", lambda settings: num_gpus)
-        (config,) = presets_of(dataset, preset="detector", overrides=overrides)
-        return config, (config.method.width, config.optimisation.global_batch_size, config.optimisation.num_steps)
-
-    assert [size_with(count)[1] for count in (0, 1, 4)] == [(1, 12, 1200), (2, 24, 1200), (2, 96, 1200)]
-    assert size_with(4, "method.width=1")[1] == (1, 96, 1200)
-    started = Training(experiment=size_with(4)[0], datasets=(open_dataset(dataset).pin,))
-    RunFolder(root=location(load_settings().runs_root) / "detector-v0-0123456789ab").agree(started)
-    monkeypatch.setattr("tasks.training.state._interrupted.latest_checkpoint", lambda folder: "step 200")
-    assert size_with(1)[0] == started.experiment
 
 
 def test_a_papers_preset_trains_on_the_gaps_that_excerpts_have(tmp_path):
@@ -105,7 +87,8 @@ def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, mo
     assert result["decision"].startswith("promoted: better than the default pipeline: object F1")
     (version,) = list_models(settings, name="balls")
     run = open_run(settings, result["mlflow_run"])
-    assert {"train/loss", "detector/train/loss"} <= run._client.get_run(version.run_id).data.metrics.keys()
+    metrics = run._client.get_run(version.run_id).data.metrics
+    assert metrics["train/loss"] == metrics["detector/train/loss"] != metrics["head/train/loss"]
     assert run.tags()["gwm.choice"] == result["choice"]
     for reference, method in (("", "gwm_cue"), ("/detector", "detector")):
         folder = location(resolve_model(f"runs:/{run.run_id}{reference}", settings))

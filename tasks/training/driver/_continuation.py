@@ -11,6 +11,7 @@ from tasks.dataset import DatasetPin, DatasetSnapshot, open_dataset
 from tasks.experiment import ExperimentConfig
 from tasks.registry import flatten, same_architecture
 from tasks.training.data import held_out, percent_to_hold_out, unpinned_teacher
+from tasks.training.driver._scaling import has_legacy_size
 from tasks.training.plans import plan_training
 
 
@@ -30,6 +31,8 @@ def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
     if isinstance(trained.method, DetectorConfig):  # these follow the present hardware and request
         del stored["optimisation.global_batch_size"], stored["teacher.steps_per_keyframe"]
         del stored["method.learns_from_head"]
+    if has_legacy_size(trained) and stored["method.width"] == 2:  # chosen by the GPU, not by the user
+        del stored["method.width"]
     if stored.get("method.learns_from_footage") is False:  # of an earlier release, which only copied its teacher
         del stored["method.learns_from_footage"]
     if (stored.get("method.dino.decoder"), shipped.get("method.dino.decoder")) == ("upsampling", "linear"):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import signal
+import sys
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -130,8 +131,9 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         ConfigError: if Ray has too few CPUs or GPUs for them, or they do not see the run's folder or its inputs.
     """
     settings = job.settings
+    gpu_batch_size = job.batch_size(num_gpus=sys.maxsize)  # the workers reduce it to their number
     if settings.ray_address and settings.device != "cpu":
-        _wait_for_gpus(settings, job.experiment.optimisation.global_batch_size)
+        _wait_for_gpus(settings, gpu_batch_size)
     nodes = read_nodes()
     if settings.ray_address and job.initial_model:
         with suppress(GwmError):  # a training that resumes may not need it; otherwise the workers report the error
@@ -144,8 +146,9 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
     scaling = worker_scaling(
         settings,
         cluster,
-        job.experiment.optimisation.global_batch_size,
+        job.batch_size(num_gpus=0),
         unusable,
+        gpu_batch_size=gpu_batch_size,
         free=free_units(nodes, read_claims(pending=False)),
     )
     with marked_folders({"the run folder (GWM_RUNS_URI)": job.run_uri}) as marked:
@@ -203,12 +206,13 @@ def worker_scaling(
     batch_size: int,
     unusable: Sequence[str] = (),
     *,
+    gpu_batch_size: int | None = None,
     free: Mapping[str, int] | None = None,
 ) -> ScalingConfig:
     """Return the workers' resource request: one GPU each if there are GPUs, otherwise one CPU each.
 
-    By default as many GPUs train as get ``MIN_BATCH_PER_GPU`` samples of the global batch of ``batch_size``. GPU
-    workers avoid the nodes whose ids are in ``unusable``.
+    By default as many GPUs train as get ``MIN_BATCH_PER_GPU`` samples of the global batch, which is
+    ``gpu_batch_size`` or else ``batch_size``. GPU workers avoid the nodes whose ids are in ``unusable``.
 
     On a cluster, where nodes come and go, training is elastic and uses as many workers as fit, at least one. While
     other jobs hold some CPUs or GPUs, it asks only for the ``free`` ones. With ``GWM_RAY_ADDS_GPUS`` it asks for all
@@ -220,6 +224,8 @@ def worker_scaling(
     can_add_gpus = settings.ray_address is not None and settings.ray_adds_gpus
     expects_gpus = gpus > 0 or (can_add_gpus and (settings.train_workers or 0) > 1)
     use_gpu = settings.device == "cuda" or (settings.device == "auto" and expects_gpus)
+    if use_gpu and gpu_batch_size:
+        batch_size = gpu_batch_size
     unit, there = ("GPUs", gpus) if use_gpu else ("CPUs", cpus)
     wanted = settings.train_workers or (_default_gpus(gpus, batch_size) if use_gpu else 1)
     if use_gpu and unusable:  # Ray Train counts the avoided GPUs too, and would wait for workers that it cannot place

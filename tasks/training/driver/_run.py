@@ -24,6 +24,8 @@ class TrainingRun:
         initial_model: reference of the model that the first stage starts from.
         training_id: of the first stage; None derives it from the other fields.
         sample: the windows of a training with a teacher; with None, every worker computes them.
+        cpu_batch_size: if set, the global batch follows the workers' GPUs, and has this size without any.
+        _has_rival: a second model will share this training's MLflow run, so its curves say whose they are.
         _host_id: the training whose MLflow run this one shares, as its second model.
         _head_labels: the key of the pseudo-labels that the model of that training has made.
     """
@@ -33,6 +35,8 @@ class TrainingRun:
     initial_model: str | None = None
     training_id: str | None = None
     sample: WindowSample | None = None
+    cpu_batch_size: int | None = None
+    _has_rival: bool = False
     _host_id: str | None = None
     _head_labels: str | None = None
 

@@ -1,60 +1,44 @@
-"""Fits the size of a detector's training to the GPUs that will run it. Its steps follow the footage in ``plans.py``."""
+"""Decides whose batch follows the hardware. The workers then size it themselves, by ``TrainingJob.sized_for``.
+
+Release 0.6.0 wrote the size into the experiment instead, and widened the network.
+"""
 
 from __future__ import annotations
 
-import torch
+from collections.abc import Sequence
 
 from model.methods._internal import DetectorConfig
 from tasks._presets import Override
-from tasks.compute import select_device
 from tasks.experiment import ExperimentConfig
 from tasks.registry import flatten
-from tasks.settings import Settings
 from tasks.training.state import Training
 from tasks.training.state._internal import unfinished_config
 
-SCALED_KEYS = ("optimisation.global_batch_size", "teacher.steps_per_keyframe", "method.width")
-
-_BATCH_PER_GPU = 24
-_MAX_BATCH = 192
-_WIDTH = 2
-_WIDE_KEYFRAMES = 100  # with fewer, the wider network has nothing more to learn
+_BATCH = "optimisation.global_batch_size"
+_LEGACY_KEYS = (_BATCH, "teacher.steps_per_keyframe", "method.width")
 
 
-def hardware_overrides(wanted: Training, num_keyframes: int, settings: Settings) -> list[Override]:
-    """Return ``scaled`` for a detector, and nothing for other methods. An interrupted training keeps its size."""
+def cpu_batch_size(config: ExperimentConfig, preset: ExperimentConfig, overrides: Sequence[Override]) -> int | None:
+    """Return the preset's batch for a detector whose user has chosen none, now or when its training was started."""
+    default = preset.optimisation.global_batch_size
+    is_default = config.optimisation.global_batch_size == default or has_legacy_size(config)
+    is_chosen = any(_BATCH in flatten({key: value}) for key, value in overrides)
+    return default if isinstance(config.method, DetectorConfig) and is_default and not is_chosen else None
+
+
+def has_legacy_size(config: ExperimentConfig) -> bool:
+    """Return whether release 0.6.0 has sized this detector for GPUs: 24 samples and 3 steps per keyframe for each."""
+    num_gpus, rest = divmod(config.optimisation.global_batch_size, 24)
+    return isinstance(config.method, DetectorConfig) and not rest and config.teacher.steps_per_keyframe == 3 * num_gpus
+
+
+def legacy_size_overrides(wanted: Training, runs_root: str) -> list[Override]:
+    """Return the overrides that continue the same training if release 0.6.0 has left it unfinished on GPUs."""
     if not isinstance(wanted.experiment.method, DetectorConfig):
         return []
-    free_keys = {"num_steps", *(key.rpartition(".")[2] for key in SCALED_KEYS)}
-    if started := unfinished_config(settings.runs_root, wanted, free_keys):
-        values = flatten(started.model_dump(mode="json"))
-        return [Override(key, values[key]) for key in SCALED_KEYS]
-    return scaled(wanted.experiment, num_keyframes, _count_gpus(settings))
-
-
-def scaled(experiment: ExperimentConfig, num_keyframes: int, num_gpus: int) -> list[Override]:
-    """Return the overrides that give each GPU a full batch at the same number of steps, and widen the network."""
-    if not num_gpus:
+    free_keys = {"num_steps", *(key.rpartition(".")[2] for key in _LEGACY_KEYS)}
+    started = unfinished_config(runs_root, wanted, free_keys)
+    if started is None or not has_legacy_size(started):
         return []
-    size = min(_BATCH_PER_GPU * num_gpus, _MAX_BATCH)
-    steps_per_keyframe = experiment.teacher.steps_per_keyframe * size / experiment.optimisation.global_batch_size
-    batch = [
-        Override("optimisation.global_batch_size", size),
-        Override("teacher.steps_per_keyframe", steps_per_keyframe),
-    ]
-    return [*batch, Override("method.width", _WIDTH)] if num_keyframes >= _WIDE_KEYFRAMES else batch
-
-
-def _count_gpus(settings: Settings) -> int:
-    """Return how many GPUs a training gets. Those that an autoscaler will add count too."""
-    if settings.device == "cpu":
-        return 0
-    if not settings.ray_address or settings.train_workers == 0:
-        there = max(1, torch.cuda.device_count()) if select_device(settings) == "cuda" else 0
-        return min(there, there if settings.train_workers is None else max(1, settings.train_workers))
-    from tasks.compute.cluster import ray_session, running_nodes  # Ray takes seconds to import
-
-    with ray_session(settings):
-        there = int(sum(node.get("GPU", 0) for node in running_nodes(settings)))
-    is_expected = there or (settings.ray_adds_gpus and (settings.train_workers or 0) > 1)
-    return (settings.train_workers or there) if is_expected else 0
+    values = flatten(started.model_dump(mode="json"))
+    return [Override(key, values[key]) for key in _LEGACY_KEYS]

@@ -33,7 +33,7 @@ from tasks.registry import (
     read_experiment,
     resolve_model,
 )
-from tasks.registry._internal import register_logged
+from tasks.registry._internal import RIVAL, find_damage, register_logged
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable
 from tasks.training.data import pinned_teacher, require_flow
@@ -56,6 +56,7 @@ from tasks.training.state import (
     send_pictures,
     with_mlflow_run,
 )
+from tasks.training.state._internal import TakenOverError
 from tasks.weights import fetch_weights
 
 _TRAINING_ID = re.compile(r"^[A-Za-z0-9][A-Za-z0-9_.\-]{0,127}$")
@@ -207,6 +208,9 @@ def _train_stage(
     finished = run.read("result")
     if finished is not None:
         result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})
+        if result.run_id and result.logged_model and find_damage(result.logged_model, settings):
+            record = open_run(settings, result.run_id)
+            log_model(record._part(RIVAL) if inputs._host_id else record, run.model)
         return registered(result, settings, register_as)
     job = with_mlflow_run(
         TrainingJob(
@@ -220,6 +224,8 @@ def _train_stage(
             mlflow_run_id=None,
             settings=settings,
             sample=inputs.sample,
+            cpu_batch_size=inputs.cpu_batch_size,
+            _has_rival=inputs._has_rival,
             _host_id=inputs._host_id,
             _head_labels=inputs._head_labels,
         )
@@ -346,6 +352,8 @@ def _failure_recorded(job: TrainingJob) -> Iterator[None]:
     """Record an exception of the block in MLflow. A run whose process is killed stays RUNNING until it is resumed."""
     try:
         yield
+    except TakenOverError:  # the MLflow run is the other process's now
+        raise
     except BaseException as error:
         with suppress(StorageError):  # the error that ended the training matters more
             record = open_mlflow_run(job)

@@ -66,6 +66,8 @@ ProgressCallback = Callable[[TrainingProgress], None]
 
 def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: ProgressCallback | None = None) -> None:
     """Train from the latest checkpoint, or from the start, to the last step. Rank 0 writes the checkpoints."""
+    requested = job  # MLflow's parameters must be the same in every attempt
+    job = job.sized_for(worker.world_size if worker.device.type == "cuda" else 0)
     config = job.experiment.optimisation
     torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
     cv2.setNumThreads(1)  # the loader has threads of its own
@@ -85,7 +87,7 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
         experiment=job.experiment,
         start_step=start,
         state=checkpoint.state if checkpoint else {"seconds": _seconds_before(job)},
-        job=job if worker.rank == 0 else None,
+        job=requested if worker.rank == 0 else None,
         on_progress=on_progress,
     )
     recorder.deliver(start)  # metrics that the previous attempt stored but may not have sent

@@ -44,6 +44,7 @@ class Recorder:
         state = state or {}
         self._every = experiment.recording.log_every_steps
         self._num_steps = experiment.optimisation.num_steps
+        self._batch_size = experiment.optimisation.global_batch_size
         self._start_step = start_step
         self._on_progress = on_progress
         self._sums: dict[str, float] = dict(state.get("window_sums", {}))
@@ -106,7 +107,11 @@ class Recorder:
         if self._uploader is None:
             return
         pace = (done - self._start_step) / max(time.monotonic() - self._started, 1e-9)
-        also = {"train/learning_rate": outcome.learning_rate, "train/steps_per_second": pace}
+        also = {
+            "train/learning_rate": outcome.learning_rate,
+            "train/batch_size": self._batch_size,
+            "train/steps_per_second": pace,
+        }
         self._pending.add(done, {**self._latest, **also})
         if self._on_progress is not None:
             self._on_progress(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tasks.dataset import DatasetPin
 from tasks.dataset.windows import WindowSample
@@ -14,6 +14,9 @@ from tasks.storage import Location
 from tasks.text import plural
 from tasks.training.state._checkpoint import Checkpoint, latest_checkpoint
 from tasks.training.state._run_folder import RunFolder
+
+BATCH_PER_GPU = 24
+MAX_BATCH = 192
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -28,6 +31,8 @@ class TrainingJob:
         mlflow_run_id: None if MLflow was unreachable when the attempt started.
         initial_files: the contents of ``initial_model``, for the workers of a cluster, which may not see its store.
         sample: the windows of a training with a teacher.
+        cpu_batch_size: if set, the global batch follows the hardware (``sized_for``), and has this size on CPUs.
+        _has_rival: a second model will share this training's MLflow run, so its curves say whose they are.
         _host_id: the training whose MLflow run this one shares, as its second model.
         _head_labels: the key of the pseudo-labels that the model of that training has made.
     """
@@ -43,6 +48,8 @@ class TrainingJob:
     settings: Settings
     initial_files: ModelFiles | None = None
     sample: WindowSample | None = None
+    cpu_batch_size: int | None = None
+    _has_rival: bool = False
     _host_id: str | None = None
     _head_labels: str | None = None
 
@@ -50,6 +57,21 @@ class TrainingJob:
     def run(self) -> RunFolder:
         """The run's folder."""
         return RunFolder(root=Location(uri=self.run_uri))
+
+    def batch_size(self, num_gpus: int) -> int:
+        """Return the global batch for workers with this many GPUs in total."""
+        if self.cpu_batch_size is None:
+            return self.experiment.optimisation.global_batch_size
+        return min(BATCH_PER_GPU * num_gpus, MAX_BATCH) or self.cpu_batch_size
+
+    def sized_for(self, num_gpus: int) -> TrainingJob:
+        """Return the job with its ``batch_size``. The steps stay, so a checkpoint continues on any hardware."""
+        size = {"global_batch_size": self.batch_size(num_gpus)}
+        experiment, recorded = (
+            each.model_copy(update={"optimisation": each.optimisation.model_copy(update=size)})
+            for each in (self.experiment, self.recorded)
+        )
+        return replace(self, experiment=experiment, recorded=recorded)
 
     def read_initial_model(self) -> ModelFiles:
         """Return the model that the training starts from."""

@@ -37,6 +37,8 @@ logger = logging.getLogger(__name__)
 
 _UNREACHABLE = "training continues without MLflow; metrics and images will be sent later: %s"
 
+_HEAD = "head"
+
 RETRY_FOR_SECONDS = 60.0
 """How long a finished run keeps retrying MLflow."""
 
@@ -102,7 +104,9 @@ def open_mlflow_run(job: TrainingJob) -> TrackedRun:
     """Return the job's MLflow run, creating it if needed. Raises StorageError if MLflow is unreachable."""
     if job.mlflow_run_id is not None:
         run = open_run(job.settings, job.mlflow_run_id)
-        return run._part(RIVAL) if job._host_id else run
+        if job._host_id:
+            return run._part(RIVAL)
+        return run._with_curves(_HEAD) if job._has_rival else run
     description = job.recorded.model_dump(mode="json")
     if job._host_id:
         run = find_or_create_run(job.settings, job._host_id, tags={}, params=flatten({RIVAL: description}))._part(RIVAL)
@@ -111,7 +115,17 @@ def open_mlflow_run(job: TrainingJob) -> TrackedRun:
         run = find_or_create_run(job.settings, job.training_id, tags=_tags(job), params=flatten(description))
     run.log_json("experiment.json", description)
     run.log_datasets(job.datasets)
-    return run
+    return run._with_curves(_HEAD) if job._has_rival else run
+
+
+def adopt_curves(run: TrackedRun, *, of_detector: bool) -> None:
+    """Copy the curves of the model that a default training has chosen to ``train/``; idempotent.
+
+    A head that was trained alone has its curves there already, and MLflow can not delete them.
+    """
+    if head := run._read_curves(f"{_HEAD}/train/"):
+        points = run._read_curves(f"{RIVAL}/train/") if of_detector else head
+        run.send([replace(point, key=point.key.partition("/")[2]) for point in points])
 
 
 def store_picture(run: RunFolder, name: str, picture: Image) -> None:

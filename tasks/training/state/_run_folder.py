@@ -45,6 +45,10 @@ Record = TypeVar("Record")
 _AUTO = "auto"
 
 
+class TakenOverError(TrainingError):
+    """Another process continues the same training."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Training:
     """The identity of a run, as stored in ``training.json``: everything that determines its outcome.
@@ -201,11 +205,11 @@ class RunFolder:
         self.write("owner", {"attempt": attempt})
 
     def require_owner(self, attempt: str) -> None:
-        """Raise TrainingError when another attempt has taken over, so that two never write at once."""
+        """Raise TakenOverError when another attempt has taken over, so that two never write at once."""
         if (self.read("owner") or {}).get("attempt") != attempt:
-            raise TrainingError(
-                f"training {self.root.name!r} was taken over by another process: this one stops. "
-                "Start a training once, or give each its own training id"
+            raise TakenOverError(
+                f"training {self.root.name!r} was taken over by another process, which continues it on the same "
+                "footage and with the same settings: this one stops"
             )
 
     def record_failure(self, attempt: str, error: GwmError) -> None:
@@ -217,6 +221,8 @@ class RunFolder:
         failure = self.read("failure")
         if failure is None or failure["attempt"] != attempt:
             return None
+        if failure["error"] == TakenOverError.__name__:
+            return TakenOverError(failure["message"])
         kind = getattr(errors, failure["error"], TrainingError)
         return TrainingError(failure["message"]) if kind is FootageError else kind(failure["message"])
 

@@ -97,7 +97,7 @@ def test_remote_models_are_fetched_once(settings: Settings) -> None:
         os.utime(other, (number, number))  # used long ago
     assert resolve_model("memory://models/remote", settings) == fetched
     assert (fetched / "model.safetensors").stat().st_mtime_ns == before
-    (place / "model.json").write_bytes((place / "model.json").read_bytes() + b" ")  # another model, by its description
+    (place / "model.json").write_bytes((place / "model.json").read_bytes().replace(b"far", b"other"))
     resolve_model("memory://models/remote", settings)
     assert fetched.exists()
     assert len(list(fetched.parent.iterdir())) == MODELS_KEPT

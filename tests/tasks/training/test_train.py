@@ -95,6 +95,7 @@ def test_mlflow_run_is_a_full_record(
         "train/flow_reconstruction",
         "train/gradient_norm",
         "train/learning_rate",
+        "train/batch_size",
         "train/skipped_steps",
     }
     assert all([step for step, _ in points] == [2, 4, 6, 8, 10, 12] for points in found.values())
