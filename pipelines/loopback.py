@@ -8,6 +8,7 @@ DNS rebinding depends on the name alone.
 
 from __future__ import annotations
 
+import hashlib
 import re
 import secrets
 import socket
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING
 
 import uvicorn
 from fastapi import Request
-from fastapi.responses import JSONResponse, PlainTextResponse
+from fastapi.responses import JSONResponse, PlainTextResponse, RedirectResponse
 
 from tasks.errors import GwmError, ServiceError
 
@@ -58,6 +59,19 @@ def refusal_reason(method: str, path: str, host: str, origin: str | None, *, tok
     return None
 
 
+def single_use_address(address: str) -> str:
+    """Return an address that redirects to that of ``serve``, once.
+
+    A browser is started with this one, because every account on the machine can read the arguments of a process.
+    """
+    server, token, _ = address.rsplit("/", 2)
+    return server + _single_use_path(token)
+
+
+def _single_use_path(token: str) -> str:
+    return f"/{hashlib.sha256(token.encode()).hexdigest()}"
+
+
 class Guard:
     """Answers refused requests with 403 and the reason, and adds security headers to all other responses."""
 
@@ -65,6 +79,7 @@ class Guard:
         self._app = app
         self._token = token
         self._command = command
+        self._is_redirect_used = False
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one connection."""
@@ -73,7 +88,12 @@ class Guard:
         headers = Request(scope).headers
         host = headers.get("host", "")
         origin = headers.get("origin")
-        reason = refusal_reason(scope["method"], scope["path"], host, origin, token=self._token, command=self._command)
+        path = scope["path"]
+        redirects = not self._is_redirect_used and secrets.compare_digest(
+            path.encode(), _single_use_path(self._token).encode()
+        )
+        path = f"/{self._token}/" if redirects else path
+        reason = refusal_reason(scope["method"], path, host, origin, token=self._token, command=self._command)
         if reason:
             await PlainTextResponse(f"{reason}\n", 403)(scope, receive, send)
             return
@@ -83,7 +103,8 @@ class Guard:
                 message["headers"] = [*message.get("headers", ()), *_SECURITY_HEADERS]
             await send(message)
 
-        await self._app(scope, receive, send_with_headers)
+        self._is_redirect_used |= redirects
+        await (RedirectResponse(path) if redirects else self._app)(scope, receive, send_with_headers)
 
 
 async def error_response(request: Request, error: Exception) -> JSONResponse:

@@ -34,6 +34,7 @@ def show(folder: str, first: Sequence[str] = (), *, port: int = 0, opens: bool =
     import webbrowser
     from contextlib import suppress
 
+    from pipelines.loopback import single_use_address
     from pipelines.review import review_page
     from tasks.errors import InputError
     from tasks.segmentation import RESULT_FILE
@@ -49,7 +50,7 @@ def show(folder: str, first: Sequence[str] = (), *, port: int = 0, opens: bool =
     with review_page(place, first, port=port) as page:
         typer.echo(f"review at {page.address}\npress Ctrl-C to stop")
         if opens:
-            webbrowser.open(page.address)
+            webbrowser.open(single_use_address(page.address))
         with suppress(KeyboardInterrupt):
             wait_for_interrupt()
     if unsaved := page.session.unsaved():

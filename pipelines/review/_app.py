@@ -13,7 +13,7 @@ from fastapi.staticfiles import StaticFiles
 from model.errors import GwmError
 from pipelines.loopback import error_response
 from pipelines.review._state import describe_clip, describe_clips, describe_state, is_video
-from tasks.errors import InputError
+from tasks.errors import FootageError, InputError
 from tasks.review import ReviewSession, encode_runs
 from tasks.visualisation.pages import TEMPLATES
 
@@ -44,9 +44,16 @@ async def _read_body(request: Request) -> bytes:
 FrameImage = Annotated[bytes, Depends(_read_body)]
 
 
+async def _footage_error_response(request: Request, error: FootageError) -> Response:
+    return await error_response(request, InputError(error.detail))
+
+
 def build_app(session: ReviewSession, prefix: str) -> FastAPI:
     """Return the application, with all paths under ``prefix``."""
-    app = FastAPI(openapi_url=None, exception_handlers={GwmError: error_response, OSError: error_response})
+    app = FastAPI(
+        openapi_url=None,
+        exception_handlers={GwmError: error_response, OSError: error_response, FootageError: _footage_error_response},
+    )
     app.include_router(_read_routes(session), prefix=prefix)
     app.include_router(_edit_routes(session), prefix=prefix)
     app.mount(prefix, StaticFiles(directory=_STATIC, html=True))
@@ -98,9 +105,15 @@ def _edit_routes(session: ReviewSession) -> APIRouter:
 
     @routes.post("/click")
     def click(
-        index: int, frame: int, x: Coordinate, y: Coordinate, image: FrameImage, target: int | None = None
+        index: int,
+        frame: int,
+        x: Coordinate,
+        y: Coordinate,
+        image: FrameImage,
+        target: int | None = None,
+        on_mask: bool | None = None,
     ) -> dict[str, Any]:
-        edit = session.clip(index).click(frame, (x, y), target, image)
+        edit = session.clip(index).click(frame, (x, y), target, image, on_mask=on_mask)
         return {"object": edit.object if edit else None, "adds": getattr(edit, "adds", True)}
 
     @routes.post("/expect")
@@ -129,6 +142,10 @@ def _edit_routes(session: ReviewSession) -> APIRouter:
     @routes.post("/save")
     def save(index: int) -> None:
         session.save(index)
+
+    @routes.post("/reviewed")
+    def mark_reviewed(index: int, is_reviewed: Annotated[bool, Body(embed=True)]) -> None:
+        session.clip(index).clip.mark_reviewed(is_reviewed=is_reviewed)
 
     @routes.post("/copy")
     def make_proxy_video(index: int) -> None:

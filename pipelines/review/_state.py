@@ -75,6 +75,7 @@ def describe_state(opened: OpenClip, known_revision: int) -> dict[str, Any]:
         "download": worker.download if worker else None,
         "busy": is_busy,
         "problem": worker.error if worker else "",
+        "fallback": worker.fallback if worker else "",
         "undo": bool(corrections),
         "redo": undone is not None,
         "last": corrections[-1].model_dump(exclude={"points"}) if corrections else None,

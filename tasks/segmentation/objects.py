@@ -65,7 +65,7 @@ class ObjectTally:
             self._seen[number] = first, frame, count + 1, total + extent.area / ids.size
         return extents
 
-    def objects(self, confidence: Mapping[int, float]) -> tuple[FoundObject, ...]:
+    def objects(self, confidence: Mapping[int, float | None]) -> tuple[FoundObject, ...]:
         """Return the objects seen so far, sorted by id."""
         return tuple(
             FoundObject(

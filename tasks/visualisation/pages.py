@@ -18,6 +18,7 @@ import jinja2
 from markupsafe import Markup
 
 from model.masks import Image
+from tasks.local_paths import without_folder
 from tasks.visualisation.pictures import jpeg_bytes, resized
 
 TEMPLATES = Path(__file__).parent / "templates"
@@ -134,4 +135,5 @@ def _environment() -> jinja2.Environment:
     environment.filters["percent"] = percent
     environment.filters["sentence"] = lambda text: text[:1].upper() + text[1:]  # capitalize lowers the rest
     environment.filters["data_uri"] = data_uri
+    environment.filters["without_folder"] = lambda place: without_folder(str(place))
     return environment

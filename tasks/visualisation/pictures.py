@@ -18,6 +18,15 @@ from tasks.errors import InputError
 FOREGROUND_COLOUR = (255, 72, 58)
 """Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""
 
+# Six hues, then each time the saturated colour that is farthest in CIELAB from those before it. The DAVIS palette is
+# too dark for overlays, and its colours 1 and 9, or 3 and 11, differ only in brightness.
+_OVERLAY_COLOURS = (
+    FOREGROUND_COLOUR, (0, 150, 255), (255, 225, 0), (0, 210, 90), (225, 60, 255),
+    (0, 240, 240), (105, 105, 45), (165, 60, 120), (255, 195, 150), (255, 180, 255),
+    (0, 90, 255), (165, 255, 0), (210, 135, 0), (0, 150, 165), (135, 165, 0),
+    (195, 240, 150), (255, 0, 165), (15, 150, 90), (255, 120, 150), (165, 75, 45),
+)  # fmt: skip
+
 # Okabe and Ito's colour-blind-safe palette (jfly.uni-koeln.de/color, 2008), most distinct pairs first.
 _SEGMENT_COLOURS = np.array([
     (0, 114, 178), (230, 159, 0), (0, 158, 115), (204, 121, 167),
@@ -51,11 +60,8 @@ def palette_colour(number: int) -> tuple[int, int, int]:
 
 
 def object_colour(number: int) -> tuple[int, int, int]:
-    """Return an object's overlay colour: its palette colour, lightened to stand out from the footage."""
-    if number == 1:
-        return FOREGROUND_COLOUR
-    red, green, blue = (round(255 * (0.25 + 0.75 * (level / 255) ** 0.5)) for level in palette_colour(number))
-    return red, green, blue
+    """Return an object's colour in overlays, on pages and in ``gwm review``. The colours repeat after 20 objects."""
+    return _OVERLAY_COLOURS[(number - 1) % len(_OVERLAY_COLOURS)]
 
 
 def objects_overlay(frame: Image, ids: Ids, *, numbered: bool, extents: Mapping[int, Extent] | None = None) -> Image:

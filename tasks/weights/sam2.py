@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import logging
 from functools import lru_cache
 from pathlib import Path
 
 import torch
 
-from model.errors import WeightsError
 from model.sam2 import Sam2
 from model.weights import load_state_dict
 from tasks.compute import select_device
 from tasks.settings import Settings
 from tasks.storage import OnBytes
 from tasks.weights import CLICK_WEIGHTS, fetch_weights
-
-_logger = logging.getLogger(__name__)
 
 
 @lru_cache(1)
@@ -26,12 +22,12 @@ def read_sam2(weights: Path, device: str) -> Sam2:
 
 
 def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
-    """Return SAM 2 for clicks, downloading it on first use; None if the settings disable it or it is unavailable."""
+    """Return SAM 2 for clicks, downloading it on first use; None if the settings disable it.
+
+    Raises:
+        WeightsError: If it cannot be downloaded or read.
+    """
     settings = Settings()
     if settings.features == "none" or settings.clicks != "sam2":
         return None
-    try:
-        return read_sam2(fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))
-    except WeightsError as error:
-        _logger.warning("clicks will be less accurate: %s", error)
-        return None
+    return read_sam2(fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))

@@ -185,7 +185,7 @@ def test_a_finished_training_is_scored_on_reviewed_clips_and_refined(
 ) -> None:
     trained = train_gwm(ingested[0], "debug", register_as="coarse")
     reviewed = segmented([write_video(tmp_path / "fox.mp4", 4)], tmp_path / "reviewed")
-    OpenClip(reviewed / "fox").clip.save()
+    OpenClip(reviewed / "fox").clip.mark_reviewed(is_reviewed=True)
     again = train_gwm(ingested[0], "debug", benchmark="reviewed", root=str(reviewed))
     assert again["already_finished"]
     assert (list(again["scores"]["by_name"]), again["scores"]["mlflow_run"]) == (["fox"], trained["mlflow_run"])

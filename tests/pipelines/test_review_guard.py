@@ -12,6 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from pipelines.cli import app
+from pipelines.loopback import single_use_address
 from pipelines.review import ReviewPage, review_page
 from tasks.errors import ServiceError
 from tests.tasks.support.two_squares import segmented, write_video
@@ -62,6 +63,23 @@ def test_other_hosts_secrets_and_pages_are_refused(shown: ReviewPage) -> None:
     assert ask(shown, "clips/0/undo", "POST")[0] == 403
     assert ask(shown, "clips/0/undo", "POST", Origin="null")[0] == 403
     assert ask(shown, "clips/0/undo", "POST", Origin=own(shown))[0] == 200
+
+
+def test_the_browser_is_started_with_an_address_that_works_once(
+    shown: ReviewPage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Other accounts can read the command line of the browser."""
+    path = urlsplit(single_use_address(shown.address)).path
+    assert ask(shown, path, Host="evil.example")[0] == 403
+    status, _, headers = ask(shown, path)
+    assert (status, headers["location"]) == (307, urlsplit(shown.address).path)
+    assert ask(shown, path)[0] == 403
+    opened = list[str]()
+    monkeypatch.setattr("webbrowser.open", opened.append)
+    monkeypatch.setattr("pipelines.commands.review.wait_for_interrupt", lambda: None)
+    printed = CliRunner().invoke(app, ["review", str(shown.session.folder)]).stdout.split()[2]
+    assert opened == [single_use_address(printed)]
+    assert urlsplit(printed).path.strip("/") not in opened[0]
 
 
 def test_a_forwarded_port_is_admitted_but_no_other_host_or_origin(shown: ReviewPage) -> None:

@@ -12,10 +12,12 @@ from urllib.parse import urlencode
 import numpy as np
 import pytest
 from numpy.typing import NDArray
-from playwright.sync_api import Browser, Page
+from playwright.sync_api import Browser, Page, expect
 
 import gwm
+from model.errors import WeightsError
 from pipelines.review import ReviewPage, review_page
+from tasks.visualisation.pictures import FOREGROUND_COLOUR
 from tasks.visualisation.video import VideoWriter
 from tests.browser import chromium, shows, until
 from tests.tasks.support import crowd
@@ -77,11 +79,13 @@ def go_to(page: Page, frame: int) -> None:
         until(page, f"!document.querySelector('#time').textContent.includes('frame {now} ')")
 
 
-def click(page: Page, column: float, row: float) -> None:
+def click(page: Page, column: float, row: float, count: int = 1) -> None:
     """Click on a pixel of the clip."""
     box = page.locator("#picture").bounding_box()
     assert box
-    page.mouse.click(box["x"] + column * box["width"] / WIDTH, box["y"] + row * box["height"] / HEIGHT)
+    page.mouse.click(
+        box["x"] + column * box["width"] / WIDTH, box["y"] + row * box["height"] / HEIGHT, click_count=count
+    )
 
 
 def save(page: Page) -> None:
@@ -213,24 +217,114 @@ def test_every_text_follows_the_state_and_the_url_names_clip_and_frame(
         page.evaluate("location.hash = 'clip=fox&frame=999'")
         until(page, f"location.hash === '#clip=fox&frame={NUM_FRAMES - 1}'")
         shows(page, "#lock", "Lock frame")
-        assert (page.inner_text("#status"), page.inner_text("#save")) == ("", "Mark clip as reviewed")
+        assert (page.inner_text("#status"), page.inner_text("#reviewed")) == ("", "Mark clip as reviewed")
         page.evaluate("location.hash = 'clip=wolf'")
         until(page, "document.querySelector('#status').textContent.includes('no clip named “wolf”')")
 
 
-def test_masks_are_not_red_on_red_footage(page: Page, tmp_path: Path) -> None:
-    frames, red, _ = pictures(2)
-    for name, background in (("grey", (90, 90, 90)), ("red", (150, 110, 100))):
-        with VideoWriter(tmp_path / f"{name}.mp4", fps=24) as writer:
-            for frame, square in zip(frames, red, strict=True):
-                writer.write(np.where(square[..., None], frame, np.array(background, np.uint8)))
-    colour = "document.querySelector('#tracks .chip').style.background"
-    with served(page, segmented([tmp_path / "grey.mp4", tmp_path / "red.mp4"], tmp_path / "out")) as shown:
+def made(shown: ReviewPage) -> list[str]:
+    """The kinds of the corrections that the server has stored."""
+    return [each.do for each in shown.session.clip(0).clip.corrections]
+
+
+def red_centre(frame: int) -> tuple[float, float]:
+    row, column = np.argwhere(pictures(NUM_FRAMES)[1][frame]).mean(0)
+    return column, row
+
+
+def test_a_click_does_what_the_hint_says(page: Page, results: Path) -> None:
+    left, top = blue_square(0)
+    with served(page, results) as shown:
         show(page, shown.address)
+        shows(page, "#labels", "1")
+        page.keyboard.press("1")
+        assert "add it to object 1" in page.inner_text("#hint")
+        click(page, *red_centre(0))
+        shows(page, "#status", "That is already part of object 1")
+        page.get_by_role("button", name="Hide").click()
+        page.keyboard.press("Escape")
+        click(page, *red_centre(0))
+        shows(page, "#status", "Object 1 is hidden there: select it and press Show to edit it")
+        page.keyboard.press("1")
+        page.get_by_role("button", name="Show").click()
+        page.keyboard.press("Escape")
+        page.keyboard.press("h")
+        click(page, *red_centre(0))
+        page.keyboard.press("h")
+
+        page.get_by_role("button", name="New object").dblclick()
+        click(page, left + BLUE_SIDE / 2, top + BLUE_SIDE / 2, count=2)
+        shows(page, ".selected .chip", "2")
+        page.keyboard.press("b")
+        page.get_by_text("Merge into").click()
+        click(page, *red_centre(0))  # the brush does not paint while the hint asks for an object
+        until(page, "document.querySelectorAll('#tracks .chip').length === 1")
+        assert page.locator(".selected").count() == 0
+        assert made(shown) == ["click", "join"]
+
+
+def test_no_name_is_lost_and_no_click_after_it(page: Page, results: Path) -> None:
+    name = page.get_by_label("Name of object 1")
+    with served(page, results) as shown:
+        show(page, shown.address)
+        name.fill("Fox")
+        assert page.inner_text("#save") == "Save"
+        save(page)
+        assert gwm.Clip(source="", folder=results / "fox").objects[0].name == "Fox"
+        shows(page, "#labels", "1 Fox")
+
+        name.fill("Vixen")
+        page.hover("#tracks .chip")
+        page.mouse.down()
+        shows(page, "#status", "Named object 1 “Vixen”")
+        page.mouse.up()
+        shows(page, ".selected .chip", "1")
+        go_to(page, 2)
+        page.get_by_text("Split at this frame").dblclick()
+        shows(page, "#status", "Split Vixen at frame 2")
+        page.get_by_text("Merge into").click()
+        page.locator("#tracks .chip").last.click()
+        shows(page, "#labels", "2 Vixen")
+
+        page.get_by_label("Name of object 2").fill("Cub")
+        page.reload()
+        shows(page, "#labels", "2 Cub")
+        assert made(shown) == ["name", "name", "part", "join", "name"]
+
+
+def test_keys_press_a_focused_button_and_never_mark_a_clip_as_reviewed(page: Page, results: Path) -> None:
+    with served(page, results) as shown:
+        show(page, shown.address)
+        page.keyboard.press("Control+s")
+        shows(page, "#status", "Nothing to save")
+        for key, label in (("Enter", "Reviewed"), ("Space", "Mark clip as reviewed")):
+            page.locator("#reviewed").press(key)
+            shows(page, "#reviewed", label)
+            assert ('"review"' in (results / "fox/result.json").read_text()) == (label == "Reviewed")
+        assert made(shown) == []
+        assert page.inner_text("#time").endswith(f"frame 0 (0 to {NUM_FRAMES - 1})")
+
+
+def test_the_page_has_the_colours_of_the_overlay_and_reports_a_failed_download(
+    page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def unreachable(*_: object, **__: object) -> None:
+        raise WeightsError("no network")
+
+    frames, red, _ = pictures(2)
+    with VideoWriter(tmp_path / "red.mp4", fps=24) as writer:
+        for frame, square in zip(frames, red, strict=True):
+            writer.write(np.where(square[..., None], frame, np.array((150, 110, 100), np.uint8)))
+    results = segmented([tmp_path / "red.mp4"], tmp_path / "out")
+    monkeypatch.setenv("GWM_FEATURES", "auto")
+    monkeypatch.setattr("tasks.weights.sam2.fetch_weights", unreachable)
+    with served(page, results) as shown:
+        show(page, shown.address)
+        page.keyboard.press("b")
+        page.hover("#picture")
+        shows(page, "#fallback", "SAM 2 is unavailable, so clicks correct less: no network")
         go_to(page, 1)
-        assert page.evaluate(colour) == "rgb(255, 72, 58)"
-        page.keyboard.press("PageDown")
-        until(page, f"{colour}.startsWith('rgb(58,')")
+        assert page.evaluate("document.querySelector('#tracks .chip').style.background") == f"rgb{FOREGROUND_COLOUR}"
 
 
 READ_NUMBERS = """async ([address, times]) => {
@@ -292,16 +386,18 @@ def test_a_thousand_objects_are_shown_corrected_and_saved(page: Page, tmp_path: 
     with served(page, result.parent) as shown:
         show(page, shown.address)
         assert page.locator("#tracks .chip").count() == crowd.PER_FRAME
+        expect(page.get_by_role("button", name="New object")).to_be_in_viewport(ratio=1)
         page.get_by_placeholder("Go to object").fill("777")
         page.keyboard.press("Enter")
         until(page, "document.querySelector('#masks').dataset.frame === '31'")
         assert page.inner_text(".selected .chip") == "777"
         pixel = f"document.querySelector('#masks').getContext('2d').getImageData({left + 8}, {top + 8}, 1, 1).data[3]"
         until(page, f"{pixel} === 135")  # the opacity of the selected object
+        go_to(page, 32)
         page.get_by_text("Split at this frame").click()
         until(page, "[...document.querySelectorAll('.chip')].some((chip) => chip.textContent === '1001')")
         save(page)
     objects = {each.id: each for each in gwm.Clip(source="", folder=result).objects}
-    assert objects.keys() == set(range(1, 1002)) - {777}
-    assert (objects[1001].frames, objects[1001].box(31)) == ([31, 32], (left, top, 16, 16))
+    assert objects.keys() == set(range(1, 1002))
+    assert (objects[1001].frames, objects[1001].box(32)) == ([32], (left, top, 16, 16))
     assert '"format": 4' in (result / "corrections.json").read_text()

@@ -1,4 +1,4 @@
-// Sends clicks with the image of their frame. While the pointer hovers, the server computes the embeddings that a click
+// Captures the image that goes with a click. While the pointer hovers, the server computes the embeddings that a click
 // there would need, so that the click itself is fast.
 
 import { post } from "./server.js";
@@ -28,17 +28,20 @@ export class Clicks {
     if (!pointer.position || !pointer.isReady || pointer.isClicking || pointer.tool !== "point") return false;
     if (!video.paused || video.seeking || video.readyState < 2 || frame !== current) return false;
     const [x, y] = pointer.position;
-    const key = `${view.path} ${frame} ${view.selected} ${pointer.masks.at(x, y)}`;
+    const { path } = view;
+    const key = `${path} ${frame} ${view.selected} ${pointer.masks.at(x, y)}`;
     if (key === prefetched.key && Math.hypot(x - prefetched.x, y - prefetched.y) < MIN_MOVE * pointer.width) return false;
     this.prefetched = { key, x, y };
-    if (!await this.send("expect", frame, x, y)) this.prefetched = {}; // more embeddings are needed if the pointer stays
+    const request = { values: { frame, x, y, target: view.selected }, body: await this.image(frame) };
+    if (!await post(`${path}/expect`, request)) this.prefetched = {}; // more embeddings are needed if the pointer stays
     return true;
   }
 
-  async send(route, frame, x, y) {
-    const { path, selected } = this.view;
+  // The JPEG of `frame`, which the video must be showing.
+  image(frame) {
+    const { path } = this.view;
     if (this.captured.path !== path || this.captured.frame !== frame) this.captured = { path, frame, image: this.capture() };
-    return post(`${path}/${route}`, { values: { frame, x, y, target: selected }, body: await this.captured.image });
+    return this.captured.image;
   }
 
   capture() {

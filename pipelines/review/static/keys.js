@@ -7,17 +7,24 @@ const KEYS = {
   h: ["toggleMasks"], Delete: ["delete"], Backspace: ["delete"], "?": ["help"], Escape: ["deselect"],
 };
 
+// Whether the focused control has its own use for a key.
+function isForControl(target, key) {
+  if (target.matches("input[type=range]")) return key.startsWith("Arrow");
+  if (target.matches("button, select")) return key === "Enter" || key === " ";
+  return target.matches("input");
+}
+
 export function listenToKeys(run) {
   addEventListener("keydown", (event) => {
-    if (event.target.matches("input:not([type=range])") || document.querySelector("dialog[open]")) return;
     const key = event.key.length === 1 ? event.key.toLowerCase() : event.key;
     let command = KEYS[key];
     if (event.ctrlKey || event.metaKey) command = { z: [event.shiftKey ? "redo" : "undo"], y: ["redo"], s: ["save"] }[key];
     else if (/^[0-9]$/.test(key)) command = ["select", Number(key)];
     else if (event.shiftKey && key.startsWith("Arrow")) command = ["stepSeconds", key === "ArrowLeft" ? -1 : 1];
     if (!command || event.altKey) return;
+    if (command[0] !== "save" && (isForControl(event.target, key) || document.querySelector("dialog[open]"))) return;
     event.preventDefault();
-    document.activeElement?.blur(); // otherwise Space would also press the focused button
+    document.activeElement?.blur(); // commits a name that is being typed
     run(...command);
   });
 }

@@ -2,13 +2,13 @@
 // page and its URL from them. Actions change `view` or post to the server, and never write to the page themselves.
 
 import { Clicks } from "./clicks.js";
-import { chooseRotation, rotateHue } from "./colours.js";
 import { listenToKeys } from "./keys.js";
+import { renderLabels } from "./labels.js";
 import { Masks, PENDING } from "./masks.js";
 import { Player } from "./player.js";
 import { Pointer } from "./pointer.js";
 import { get, post } from "./server.js";
-import { errorText, hintText, menuText, NEW, saveText, statusText, warningText } from "./texts.js";
+import { errorText, hintText, isUnsaved, menuText, nameOf, NEW, saveText, statusText, warningText } from "./texts.js";
 import { Tracks } from "./tracks.js";
 
 const byId = (id) => document.getElementById(id);
@@ -20,21 +20,26 @@ const forNewClip = () => ({
   selected: null, merging: null, hidden: new Set(), // object ids
   visited: new Set(), // frames whose warnings "Next warning" has shown
   source: "", // the video that is playing: "source", "copy" (the proxy video) or "overlay"
-  rotation: null, // of the hues of the masks
+  created: null, // the object that the latest choice of "New object" has made
+  isTyping: false, // a name has been changed, but not sent
   notice: null, playError: "",
 });
-const view = { clips: [], index: 0, path: "", about: null, masksHidden: false, error: "", pollError: "", ...forNewClip() };
+const view = { clips: [], index: 0, path: "", about: null, masksHidden: false, error: "", pollError: "", numPending: 0, ...forNewClip() };
 const finishedClips = new Set(); // whose warnings have all been shown
-const latest = { open: 0, refresh: 0, applied: 0, timer: 0, hash: "" }; // the counters identify outdated responses
+const latest = { open: 0, refresh: 0, applied: 0, timer: 0, hash: "", edit: null }; // the counters identify outdated responses
 
 const masks = new Masks(byId("masks"), (frames) => { if (frames.includes(player.frame)) renderFrame(); });
-const player = new Player(byId("video"), onFrame, playFallback);
+const player = new Player(byId("video"), renderFrame, playFallback);
 const tracks = new Tracks(byId("tracks"), {
   select: (id) => act(() => select(id)),
   seek: (frame) => act(() => seek(frame)),
   find: (id) => act(() => find(id)),
   hide: (id) => act(() => view.hidden.delete(id) || view.hidden.add(id)),
-  name: (object, name) => act(() => correct({ do: "name", object, name })),
+  type: () => act(() => { view.isTyping = true; }),
+  name: (object, name) => view.isTyping && act(() => {
+    view.isTyping = false;
+    return correct({ do: "name", object, name });
+  }),
   merge: (object) => act(() => { view.merging = object; }),
   split: (object) => act(() => correct({ do: "part", object, frame: player.current })),
   delete: (object) => act(() => correct({ do: "delete", object })),
@@ -42,6 +47,7 @@ const tracks = new Tracks(byId("tracks"), {
 const pointer = new Pointer(byId("picture"), byId("brush"), masks, {
   enter: () => attempt(() => post(`${view.path}/prepare`)), // load the networks now: an edit may follow
   hover: () => clicks.schedulePrefetch(),
+  paints: () => pointer.tool !== "point" && !view.merging && !view.masksHidden,
   click: (x, y) => act(() => click(x, y)),
   beginStroke: (erases, [x, y]) => {
     player.video.pause();
@@ -74,13 +80,18 @@ function render() {
   const { state } = view;
   renderMenu();
   for (const id of ["undo", "redo"]) byId(id).disabled = !state?.[id];
-  byId("save").disabled = !state || (state.saved && state.reviewed) || state.saving?.is_done === false;
+  byId("save").disabled = !state || !isUnsaved(view) || state.saving?.is_done === false;
+  byId("reviewed").disabled = !state || state.undo || !state.saved; // with corrections, saving marks it
   if (!state) { renderTexts(); return; }
-  setText(byId("save"), saveText(state));
-  byId("save").classList.toggle("main", !state.saved);
-  const objects = state.objects.map((each) => ({ ...each, colour: rotateHue(each.colour, view.rotation) }));
-  masks.setColours(objects, view.hidden, view.selected);
-  tracks.update({ ...state, objects }, view, player.times.length, player.frame);
+  setText(byId("save"), saveText(view));
+  byId("save").classList.toggle("main", isUnsaved(view));
+  setText(byId("reviewed"), state.reviewed ? "Reviewed" : "Mark clip as reviewed");
+  byId("reviewed").setAttribute("aria-pressed", state.reviewed);
+  byId("new-object").setAttribute("aria-pressed", view.selected === NEW);
+  setText(byId("fallback"), state.fallback);
+  byId("fallback").hidden = !state.fallback;
+  masks.setColours(state.objects, view.hidden, view.selected);
+  tracks.update(view, player.times.length, player.frame);
   renderFrame();
   renderUrl();
 }
@@ -110,14 +121,16 @@ function renderFrame() {
   const { frame, times, video } = player;
   if (!state) return;
   if (pointer.points) return; // redrawing would erase the preview of the stroke
-  if (view.masksHidden || view.source === "overlay" || !masks.show(frame)) masks.clear();
+  const isShown = !view.masksHidden && view.source !== "overlay" && masks.show(frame);
+  if (!isShown) masks.clear();
+  renderLabels(byId("labels"), isShown && masks.cache.get(frame), masks, state.objects.filter((each) => !view.hidden.has(each.id)));
   const load = (first, count) => masks.load(first, count).catch((error) => { view.pollError = error.message; });
   if (!masks.has(frame)) load(frame, 1); // the visible frame first; its neighbours follow once it has arrived
   else if (video.paused && (state.undo || state.redo)) load(Math.max(0, frame - 1), 3); // leave the server free for clicks
   else for (const ahead of video.paused ? [0] : [0, 1, 2]) load(frame - (frame % BATCH) + ahead * BATCH, BATCH);
   tracks.movePlayhead(frame);
   clicks.schedulePrefetch();
-  setText(byId("time"), `${times[frame].toFixed(2)} s · frame ${frame} of ${times.length}`);
+  setText(byId("time"), `${times[frame].toFixed(2)} s · frame ${frame} (0 to ${times.length - 1})`);
   renderTexts();
 }
 
@@ -128,15 +141,6 @@ function renderUrl() {
   latest.hash = location.hash;
 }
 
-function onFrame() {
-  if (!view.state) return;
-  if (view.rotation === null && pointer.isReady) {
-    const colours = view.state.objects.slice(0, 3).map((each) => each.colour);
-    view.rotation = chooseRotation(player.video, colours.length ? colours : [[255, 0, 0]]); // the first object is red
-    render();
-  } else renderFrame();
-}
-
 // Loading
 
 async function openClip(index, frame = 0) {
@@ -144,6 +148,8 @@ async function openClip(index, frame = 0) {
   const path = `clips/${index}`;
   const [about, state] = await Promise.all([get(path), get(`${path}/state`)]);
   if (request !== latest.open) return;
+  document.activeElement?.blur(); // commits a name that is being typed, to the clip that it belongs to
+  tracks.reset();
   latest.applied = ++latest.refresh;
   Object.assign(view, forNewClip(), { index, path, about, state });
   document.title = `${about.name} · Review`;
@@ -229,38 +235,72 @@ async function find(id) {
   if (view.selected !== id) await select(id);
 }
 
+// Edits reach the server one at a time, in the order in which they were made, and for the clip in which they were made.
+function enqueue(edit) {
+  const { path } = view;
+  const done = Promise.resolve(latest.edit).then(() => edit(path)).finally(() => { view.numPending--; });
+  latest.edit = done.catch(() => {}); // the caller reports it
+  view.numPending++;
+  render();
+  return done;
+}
+
+const send = (route, json) => enqueue(async (path) => {
+  await post(`${path}/${route}`, { json });
+  await refresh();
+});
+
+const correct = (json) => send("corrections", json);
+
+async function save() {
+  if (isUnsaved(view)) await send("save");
+  else notify("Nothing to save");
+}
+
 async function click(x, y) {
-  if (view.merging) { if (masks.at(x, y)) await select(masks.at(x, y)); return; }
-  const frame = await player.settle();
-  await showEdit(frame, await clicks.send("click", frame, x, y));
+  const { state, selected: target, merging, masksHidden, hidden } = view;
+  const clicked = masks.at(x, y);
+  if (masksHidden) return;
+  if (hidden.has(clicked)) notify(`${nameOf(state, clicked)} is hidden there: select it and press Show to edit it`);
+  else if (merging && clicked && clicked !== merging) await select(clicked);
+  else if (merging) notify("Nothing to merge with there");
+  else if (clicked && clicked === target) notify(`That is already part of ${nameOf(state, target)}`);
+  else {
+    const shown = player.settle().then(async (frame) => [frame, await clicks.image(frame)]);
+    await enqueue(async (path) => {
+      const [frame, body] = await shown;
+      const values = { frame, x, y, target, on_mask: clicked > 0 };
+      await showEdit(path, frame, target, await post(`${path}/click`, { values, body }));
+    });
+  }
 }
 
-async function stroke(points, radius, erases) {
+function stroke(points, radius, erases) {
   const frame = player.current;
-  const object = erases ? 0 : view.selected === NEW ? "new" : view.selected;
-  await showEdit(frame, await post(`${view.path}/corrections`, { json: { do: "stroke", frame, points, radius, object } }));
+  const target = erases ? null : view.selected;
+  return enqueue(async (path) => {
+    const created = path === view.path && view.created; // by a stroke that was still on its way
+    const object = erases ? 0 : target === NEW ? created || "new" : target;
+    const json = { do: "stroke", frame, points, radius, object };
+    await showEdit(path, frame, target, await post(`${path}/corrections`, { json }));
+  });
 }
 
-async function showEdit(frame, { object }) {
+async function showEdit(path, frame, target, { object }) {
+  if (path !== view.path) return;
   masks.invalidate(frame, frame);
   await Promise.all([masks.load(frame, 1), refresh()]);
   if (object === null) notify("Nothing to change there");
-  else if (object && view.selected === NEW) view.selected = object;
+  else if (target === NEW && view.selected === NEW) Object.assign(view, { selected: object, created: object });
 }
-
-async function send(route, json) {
-  await post(`${view.path}/${route}`, { json });
-  await refresh();
-}
-
-const correct = (json) => send("corrections", json);
 
 async function select(id) {
   const { merging } = view;
   view.merging = null;
   if (id !== NEW && !hasObject(id)) return;
   const merges = merging && id && id !== merging;
-  view.selected = view.selected === id && !merges ? null : id;
+  view.selected = merges || view.selected === id ? null : id;
+  view.created = null;
   if (merges) await correct({ do: "join", object: merging, into: id });
 }
 
@@ -304,16 +344,21 @@ const commands = {
   delete: () => view.selected && correct({ do: "delete", object: view.selected }),
   deselect: () => Object.assign(view, { selected: null, merging: null }),
   help: () => byId("keys").showModal(),
-  undo: () => send("undo"), redo: () => send("redo"), save: () => send("save"),
-  nextWarning, select, setTool,
+  undo: () => send("undo"), redo: () => send("redo"),
+  toggleReviewed: () => send("reviewed", { is_reviewed: !view.state.reviewed }),
+  nextWarning, save, select, setTool,
 };
 const run = (name, ...values) => act(() => commands[name](...values));
 
 const buttons = {
   previous: ["stepClip", -1], next: ["stepClip", 1], back: ["step", -1], forward: ["step", 1], "next-warning": ["nextWarning"],
   undo: ["undo"], redo: ["redo"], save: ["save"], play: ["play"], lock: ["lock"], help: ["help"],
+  reviewed: ["toggleReviewed"], "new-object": ["select", NEW],
 };
-for (const [id, command] of Object.entries(buttons)) byId(id).addEventListener("click", () => run(...command));
+const toggles = ["reviewed", "new-object"]; // the second half of a double click would switch them back
+for (const [id, command] of Object.entries(buttons)) {
+  byId(id).addEventListener("click", ({ detail }) => { if (detail < 2 || !toggles.includes(id)) run(...command); });
+}
 for (const each of document.querySelectorAll("button[data-tool]")) each.addEventListener("click", () => run("setTool", each.dataset.tool));
 byId("clips").addEventListener("change", ({ target }) => run("open", target.selectedIndex));
 byId("thickness").addEventListener("input", ({ target }) => setBrushSize(target.value));
@@ -324,6 +369,10 @@ player.video.addEventListener("loadedmetadata", ({ target }) => { // some record
   byId("picture").style.setProperty("--aspect", target.videoWidth / target.videoHeight);
 });
 addEventListener("hashchange", () => act(openUrl));
+addEventListener("beforeunload", (event) => {
+  if (view.numPending > 1 || (view.numPending && view.isTyping)) event.preventDefault(); // an edit is still waiting to be sent
+  document.activeElement?.blur(); // commits a name that is being typed
+});
 listenToKeys(run);
 setTool("point");
 setBrushSize(20);

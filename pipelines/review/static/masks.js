@@ -118,6 +118,7 @@ export class Masks {
 
   clear() {
     delete this.canvas.dataset.frame;
+    this.ids.fill(0);
     this.context.clearRect(0, 0, this.w, this.h);
   }
 

@@ -7,6 +7,7 @@ export class Pointer {
     picture.addEventListener("pointerdown", (event) => this.down(event));
     picture.addEventListener("pointermove", (event) => this.move(event));
     picture.addEventListener("pointerup", () => this.up());
+    picture.addEventListener("click", (event) => this.click(event));
     picture.addEventListener("pointercancel", () => { this.points = null; });
     picture.addEventListener("pointerleave", () => { brush.hidden = true; this.position = null; });
     picture.parentElement.addEventListener("wheel", (event) => this.zoom(event), { passive: false });
@@ -15,6 +16,7 @@ export class Pointer {
   open({ width, height }) {
     Object.assign(this, { width, height, points: null, scale: 1, hasEntered: false, position: null });
     this.picture.style.transform = "";
+    this.picture.style.removeProperty("--zoom");
   }
 
   // Of the brush, in frame pixels. `size` is a fraction of the frame's longer side.
@@ -32,6 +34,7 @@ export class Pointer {
     const { e: left, f: top } = new DOMMatrix(getComputedStyle(this.picture).transform);
     const offset = [left + x * (this.scale - scale), top + y * (this.scale - scale)];
     this.scale = scale;
+    style.setProperty("--zoom", scale);
     style.transform = scale === 1 ? "" : `translate(${offset[0]}px, ${offset[1]}px) scale(${scale})`;
   }
 
@@ -46,15 +49,20 @@ export class Pointer {
     event.preventDefault();
     document.activeElement?.blur(); // commits a name that is being typed
     const point = this.toFramePixel(event);
-    if (this.tool === "point") { this.click(...point); return; }
+    this.pressed = this.on.paints() ? null : point;
+    if (this.pressed) return;
     this.paintId = this.on.beginStroke(this.tool === "eraser", point);
     this.picture.setPointerCapture(event.pointerId);
     this.points = [point];
     this.masks.drawLine(point, point, this.radius, this.paintId);
   }
 
-  // A ring marks the click until its mask has been drawn.
-  async click(x, y) {
+  // A ring marks the click until its mask has been drawn. A double click counts once.
+  async click({ detail: count }) {
+    const { pressed } = this;
+    this.pressed = null;
+    if (!pressed || count > 1) return;
+    const [x, y] = pressed;
     const ring = document.createElement("div");
     ring.className = "clicked";
     Object.assign(ring.style, { left: `${(100 * x) / this.width}%`, top: `${(100 * y) / this.height}%`, scale: 1 / this.scale });
@@ -85,7 +93,7 @@ export class Pointer {
 
   // The circle under the pointer shows the size of the brush.
   moveBrush(event) {
-    this.brush.hidden = this.tool === "point" || !this.isReady;
+    this.brush.hidden = !this.on.paints() || !this.isReady;
     if (this.brush.hidden) return;
     const { left, top } = this.picture.getBoundingClientRect();
     const diameter = `${(2 * this.radius * this.picture.offsetWidth) / this.width}px`;

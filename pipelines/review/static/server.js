@@ -19,6 +19,7 @@ export const getBytes = async (path, values) => (await checked(fetch(`${path}?${
 
 export async function post(path, { values = {}, json, body } = {}) {
   const headers = json ? { "content-type": "application/json" } : {};
-  const request = { method: "POST", headers, body: json ? JSON.stringify(json) : body };
+  const keepalive = json?.do === "name"; // it is also sent while the page closes
+  const request = { method: "POST", headers, keepalive, body: json ? JSON.stringify(json) : body };
   return (await checked(fetch(`${path}?${query(values)}`, request))).json();
 }

@@ -6,7 +6,7 @@ export const percent = (fraction) => `${Math.floor(100 * fraction)}%`;
 
 export const countWarnings = (count) => `${count || "no"} warning${count === 1 ? "" : "s"}`;
 
-const nameOf = (state, id) => state.objects.find((each) => each.id === id)?.name || `object ${id}`;
+export const nameOf = (state, id) => state.objects.find((each) => each.id === id)?.name || `object ${id}`;
 
 const isPixelEdit = (correction) => ["click", "outline", "stroke"].includes(correction.do);
 
@@ -15,7 +15,7 @@ function describe(state, correction) {
   if (isPixelEdit(correction)) return object && adds !== false ? `marked ${nameOf(state, object)}` : "removed a region";
   return {
     name: name ? `named object ${object} “${name}”` : `cleared the name of object ${object}`,
-    join: `merged ${nameOf(state, object)} into ${nameOf(state, into)}`,
+    join: `merged object ${object} into ${nameOf(state, into)}`,
     part: `split ${nameOf(state, object)} at frame ${frame}`,
     delete: `deleted ${nameOf(state, object)}`,
     confirm: `locked frame ${frame}`,
@@ -23,7 +23,7 @@ function describe(state, correction) {
 }
 
 export function errorText({ state, error, pollError, playError }) {
-  return error || pollError || playError || state?.problem || state?.saving?.problem || state?.copying?.problem || "";
+  return error || pollError || playError || state?.problem || (state?.saved === false && state.saving?.problem) || state?.copying?.problem || "";
 }
 
 // A notice applies only to the frame and the revision in which it was issued.
@@ -41,12 +41,13 @@ export function statusText({ state, notice }, frame) {
 export function hintText({ state, selected, merging, masksHidden }, pointer) {
   if (!state) return "";
   if (!pointer.isReady) return "Editing starts when the video has been converted for this browser.";
-  if (masksHidden) return "Masks are hidden. Press H to show them.";
+  if (masksHidden) return "Masks are hidden. Press H to show and edit them.";
   if (merging) return `Click the object that ${nameOf(state, merging)} should be merged into, or press Escape.`;
   if (pointer.tool === "eraser") return "Drag over a mask to erase it.";
   const verb = pointer.tool === "brush" ? "Paint over" : "Click";
   if (selected === NEW) return `${verb} something to make it a new object, or press Escape.`;
-  if (selected) return `${verb} something to add it to ${nameOf(state, selected)}. Press Escape to deselect.`;
+  if (selected && verb !== "Click") return `${verb} something to add it to ${nameOf(state, selected)}. Press Escape to deselect.`;
+  if (selected) return `${verb} something to add it to ${nameOf(state, selected)}. To remove something, press Escape first.`;
   if (pointer.tool === "brush") return "Paint over what is missing. It joins the object it touches, or becomes a new one.";
   return "Click something that is missing to add it, or click a wrong part of a mask to remove it.";
 }
@@ -56,9 +57,13 @@ export function warningText({ state }, frame) {
   return warning ? `Warning: ${nameOf(state, warning.object)} ${warning.why}` : "";
 }
 
-export function saveText({ saving, saved, reviewed }) {
+// Whether anything is missing from the mask files: also a name that is being typed, and edits on their way to the server.
+export const isUnsaved = ({ state, isTyping, numPending }) => !state.saved || isTyping || numPending > 0;
+
+export function saveText(view) {
+  const { saving } = view.state;
   if (saving && !saving.is_done) return `Saving ${percent(saving.share)}`;
-  return !saved ? "Save" : reviewed ? "Saved" : "Mark clip as reviewed";
+  return isUnsaved(view) ? "Save" : "Saved";
 }
 
 // An entry of the clip menu. The current clip's entry comes from its live state, as its timeline does.

@@ -1,7 +1,7 @@
 // The timeline: one row of warnings and edited frames, then a row per object with its colour, name and visible frames.
 // A clip with many objects lists only those around the playhead.
 
-import { countWarnings, NEW, percent } from "./texts.js";
+import { countWarnings, percent } from "./texts.js";
 
 const MAX_LISTED = 20; // up to this number of objects, all have a row
 const MIN_NEARBY = 4; // if fewer objects are present at the playhead, the nearest in time are added
@@ -13,64 +13,79 @@ const element = (tag, properties = {}, ...children) => {
   return created;
 };
 
-const button = (text, title, onclick) => element("button", { textContent: text, title, onclick });
+// A double click counts once.
+const button = (text, title, action) => element("button", { textContent: text, title, onclick: ({ detail }) => { if (detail < 2) action(); } });
 
 const css = ([red, green, blue]) => `rgb(${red} ${green} ${blue})`;
 
 // The number of frames between `frame` and an object's lifetime.
 const distance = ({ spans }, frame) => (spans.length ? Math.max(0, spans[0][0] - frame, frame - spans.at(-1)[1]) : 0);
 
-function nearby(objects, frame, selected) {
+function nearby(objects, frame, kept) {
   const limit = Uint32Array.from(objects, (each) => distance(each, frame)).sort()[MIN_NEARBY - 1];
-  return objects.filter((each) => each.id === selected || distance(each, frame) <= limit);
+  return objects.filter((each) => kept.includes(each.id) || distance(each, frame) <= limit);
 }
 
 export class Tracks {
   // `on` has a callback for each user action.
   constructor(container, on) {
-    Object.assign(this, { container, on, count: 1, rendered: "" });
+    Object.assign(this, { container, on, count: 1, rendered: "", rows: new Map() });
     this.playhead = element("div", { className: "playhead" });
+    this.tally = element("div", { className: "soft small" });
+    this.head = element("div", { className: "heading" }, element("div"));
+    this.search = this.searchRow();
+    this.list = element("div");
+    container.append(element("div", {}, this.head, this.list, this.playhead));
     container.addEventListener("pointerdown", (event) => this.scrub(event));
   }
 
-  update(state, { hidden, selected }, count, frame) {
-    Object.assign(this, { state, hidden, selected, count });
+  // Forget the rows of the previous clip.
+  reset() {
+    this.list.replaceChildren();
+    Object.assign(this, { rows: new Map(), rendered: "", state: null });
+  }
+
+  update({ state, hidden, selected, isTyping, numPending }, count, frame) {
+    Object.assign(this, { state, hidden, selected, count, keepsNames: isTyping || numPending > 0 });
     this.movePlayhead(frame);
   }
 
-  // Rebuild the rows if anything in them has changed, unless the user is typing.
+  // Rows are updated in place: a replaced element would lose the focus, and a click that has begun on it.
   renderRows(frame) {
-    const { state, hidden, selected, count } = this;
+    const { state, hidden, selected, count, rows } = this;
     const isLong = state.objects.length > MAX_LISTED;
-    const objects = isLong ? nearby(state.objects, frame, selected) : state.objects;
-    const warnings = state.doubts.slice(0, MAX_WARNING_MARKERS);
+    const focused = [...rows.keys()].find((id) => rows.get(id).contains(document.activeElement));
+    const objects = isLong ? nearby(state.objects, frame, [selected, focused]) : state.objects;
+    const markers = [state.doubts.slice(0, MAX_WARNING_MARKERS), state.touched, state.confirmed, state.measured];
     const totals = [state.objects.length, state.doubts.length, count];
-    const key = JSON.stringify([objects, warnings, state.touched, state.confirmed, state.measured, [...hidden], selected, totals]);
-    if (key === this.rendered || document.activeElement?.matches("#tracks input")) return;
+    const key = JSON.stringify([objects, markers, [...hidden], selected, totals, this.keepsNames]);
+    if (key === this.rendered) return;
     this.rendered = key;
-    const rows = objects.map((each) => this.objectRow(each, hidden.has(each.id), selected === each.id));
-    const newObject = element("div", { className: `row${selected === NEW ? " selected" : ""}` },
-      element("div", { className: "label" }, button("+ New object", "The next click or stroke creates a new object (0)", () => this.on.select(NEW))),
-      element("div", { className: "track" }));
-    const search = isLong ? [this.searchRow(objects.length, state.objects.length)] : [];
     this.container.classList.toggle("long", isLong);
-    const head = element("div", { className: "heading" }, this.markerRow(state), ...search);
-    this.container.replaceChildren(head, ...rows, newObject, this.playhead);
-    this.playhead.style.height = `${newObject.offsetTop + newObject.offsetHeight}px`; // the rows may scroll
-    const layout = String([selected, objects.map((each) => each.id)]);
+    if (!isLong) this.search.remove();
+    else if (!this.search.isConnected) this.head.append(this.search);
+    this.head.firstElementChild.replaceWith(this.markerRow(state));
+    this.tally.textContent = `${objects.length} of ${state.objects.length} objects: those at or near this frame`;
+    const listed = new Set(objects.map((each) => each.id));
+    for (const [id, row] of rows) if (!listed.has(id)) { rows.delete(id); row.remove(); }
+    objects.forEach((each, place) => {
+      if (!rows.has(each.id)) rows.set(each.id, this.list.insertBefore(this.createRow(each), this.list.children[place] ?? null));
+      this.updateRow(rows.get(each.id), each);
+    });
+    const layout = String([selected, ...listed]);
     if (layout !== this.layout) this.container.querySelector(".selected")?.scrollIntoView({ block: "nearest" });
     this.layout = layout;
   }
 
-  searchRow(listed, total) {
+  searchRow() {
     const input = element("input", { type: "number", min: 1, placeholder: "Go to object…", ariaLabel: "Go to the object with this id" });
     input.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" || !input.value) return;
       input.blur();
       this.on.find(Number(input.value));
+      input.value = "";
     });
-    return element("div", { className: "row" }, element("div", { className: "label" }, input),
-      element("div", { className: "soft small", textContent: `${listed} of ${total} objects: those at or near this frame` }));
+    return element("div", { className: "row" }, element("div", { className: "label" }, input), this.tally);
   }
 
   markerRow({ doubts: warnings, touched, confirmed, measured }) {
@@ -87,29 +102,37 @@ export class Tracks {
     return element("div", { className: "row top" }, element("div", { className: "label soft", textContent: summary }), bar);
   }
 
-  objectRow({ id, name, colour, spans }, isHidden, isSelected) {
+  createRow({ id, name, colour }) {
     const chip = button(id, `Select object ${id} to add to it, merge, split or delete it`, () => this.on.select(id));
     chip.className = "chip";
     chip.style.background = css(colour);
     const input = element("input", { value: name, placeholder: `Name object ${id}…`, maxLength: 80, ariaLabel: `Name of object ${id}` });
-    input.addEventListener("change", () => this.on.name(id, input.value));
-    input.addEventListener("keydown", (event) => { if (event.key === "Enter") input.blur(); });
-    const bar = element("div", { className: "track" });
-    for (const [first, last] of spans) {
+    input.addEventListener("input", () => this.on.type());
+    input.addEventListener("blur", () => this.on.name(id, input.value));
+    input.addEventListener("keydown", (event) => { if (event.key === "Enter" || event.key === "Escape") input.blur(); });
+    return element("div", { className: "row" }, element("div", { className: "label" }, chip, input), element("div", { className: "track" }));
+  }
+
+  updateRow(row, { id, name, colour, spans }) {
+    const [label, bar, actions] = row.children;
+    if (!this.keepsNames) label.lastElementChild.value = name;
+    bar.replaceChildren(...spans.map(([first, last]) => {
       const span = element("b");
       Object.assign(span.style, { left: this.position(first), width: this.position(last + 1 - first), background: css(colour) });
-      bar.append(span);
-    }
-    const className = `row${isSelected ? " selected" : ""}${isHidden ? " hidden" : ""}`;
-    const row = element("div", { className }, element("div", { className: "label" }, chip, input), bar);
-    if (isSelected) {
-      row.append(element("div", { className: "actions" },
-        button(isHidden ? "Show" : "Hide", "Affects this page only, not the mask files", () => this.on.hide(id)),
-        button("Merge into…", "Then click the object that it belongs to", () => this.on.merge(id)),
-        button("Split at this frame", "From this frame on, it becomes a new object", () => this.on.split(id)),
-        button("Delete", "Remove this object from all frames (Delete)", () => this.on.delete(id))));
-    }
-    return row;
+      return span;
+    }));
+    row.classList.toggle("selected", id === this.selected);
+    row.classList.toggle("hidden", this.hidden.has(id));
+    if (id !== this.selected) actions?.remove();
+    else (actions ?? row.appendChild(this.actions(id))).firstElementChild.textContent = this.hidden.has(id) ? "Show" : "Hide";
+  }
+
+  actions(id) {
+    return element("div", { className: "actions" },
+      button("Hide", "Affects this page only, not the mask files", () => this.on.hide(id)),
+      button("Merge into…", "Then click the object that it belongs to", () => this.on.merge(id)),
+      button("Split at this frame", "From this frame on, it becomes a new object", () => this.on.split(id)),
+      button("Delete", "Remove this object from all frames (Delete)", () => this.on.delete(id)));
   }
 
   position(frames) { return `${(100 * frames) / this.count}%`; }
@@ -123,6 +146,7 @@ export class Tracks {
     const bar = event.target.closest(".track");
     if (!bar) return;
     event.preventDefault();
+    document.activeElement?.blur(); // commits a name that is being typed
     const { left, width } = bar.getBoundingClientRect();
     const seek = ({ clientX }) => this.on.seek(Math.floor(((clientX - left) / width) * this.count));
     const end = () => { removeEventListener("pointermove", seek); removeEventListener("pointerup", end); };

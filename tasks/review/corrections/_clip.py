@@ -10,20 +10,21 @@ import json
 import shutil
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
 from model.masks import Ids, Mask, PackedRegion
 from tasks.credentials import conceal
+from tasks.documents import read_document
 from tasks.errors import InputError, StorageError
 from tasks.review.corrections._corrections import (
+    MAX_FILE_BYTES,
     Confirm,
     Correction,
+    Join,
     Name,
     PixelEdit,
     Prompt,
@@ -32,12 +33,17 @@ from tasks.review.corrections._corrections import (
     corrections_json,
     edited_frames,
     edits_to_propagate,
+    named_ids,
+    object_confidences,
     object_names,
     read_corrections,
+    removed_objects,
+    review_record,
     unused_id,
 )
 from tasks.review.corrections._effect import Effect
-from tasks.review.corrections._match_ids import match_objects, remap_ids
+from tasks.review.corrections._match_ids import match_objects, pack_id_maps, remap_ids, unpack_id_maps
+from tasks.review.corrections._prediction import PREDICTED_FOLDER, Prediction
 from tasks.segmentation import (
     CORRECTIONS_FILE,
     CORRECTIONS_FOLDER,
@@ -49,11 +55,10 @@ from tasks.segmentation import (
     write_corrected,
 )
 from tasks.segmentation.measures import small
-from tasks.segmentation.objects import read_ids, read_objects
+from tasks.segmentation.objects import read_ids
 from tasks.storage import location
 
-_PREDICTED_FOLDER = "found"  # keeps the predicted id maps once corrected ones have replaced them
-_MASK_FOLDERS = (_PREDICTED_FOLDER, "objects", "masks")  # the first that exists is used; old releases wrote only masks
+_MASK_FOLDERS = (PREDICTED_FOLDER, "objects", "masks")  # the first that exists is used; old releases wrote only masks
 _NO_FRAMES = (0, -1)
 
 Span = tuple[int, int]
@@ -70,12 +75,10 @@ class ClipReview:
         self.num_frames = int(record["num_frames"])
         self.source = conceal(str(record["source"]))
         self._lock = threading.RLock()
-        self.is_reviewed = "review" in record  # saved at least once, with or without corrections
+        self.is_reviewed = "review" in record  # saved with corrections, or marked as needing none
         self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))
-        self._lifetimes = {each.id: (each.first_frame, each.last_frame) for each in read_objects(folder)}
-        self._predicted_objects = list(self._lifetimes)
-        if (folder / _PREDICTED_FOLDER).exists():  # result.json describes the corrected objects, not the predicted ones
-            self._lifetimes = {}
+        self._prediction = Prediction.read(folder)
+        self._lifetimes = {each.id: (each.first_frame, each.last_frame) for each in self._prediction.objects}
         self.corrections: tuple[Correction, ...] = ()
         self._effects: dict[str, Effect] = {}
         self._undone: list[tuple[Correction, Effect | None]] = []
@@ -145,7 +148,7 @@ class ClipReview:
 
     def new_object(self) -> int:
         """Return an object id that was never used in this clip."""
-        return unused_id(self._predicted_objects, self.corrections)
+        return unused_id(list(self._lifetimes), self.corrections)
 
     def paint(self, edit: PixelEdit, mask: Mask) -> bool:
         """Record a click or a stroke with its mask in the edited frame; return False if it changes nothing."""
@@ -155,11 +158,20 @@ class ClipReview:
             self._append(edit, Effect(regions={edit.frame: region}, predicted_ids=predicted))
         return region is not None
 
-    def correct(self, correction: Correction) -> None:
-        """Record a correction that has no mask: name, merge, split, delete or lock."""
+    def correct(self, correction: Correction) -> bool:
+        """Record a name, merge, split, deletion or lock; return False if it changes nothing.
+
+        Raises:
+            InputError: If the clip has no such frame or object.
+        """
         if isinstance(correction, Split | Confirm):
             self._require_frame(correction.frame)
-        self._append(correction, None)
+        with self._lock:
+            self._require_objects(named_ids(correction)[: 1 if isinstance(correction, Split) else 2])
+            if not self._changes_nothing(correction):
+                self._append(correction, None)
+                return True
+        return False
 
     def undo(self) -> bool:
         """Undo the last correction; return whether there was one."""
@@ -218,42 +230,55 @@ class ClipReview:
     def save(self, on_frame: Callable[[int], None] = lambda count: None) -> None:
         """Rewrite all outputs of ``gwm segment`` with the corrections; the old ones stay until the new are complete.
 
-        Without new corrections, only ``result.json`` changes, to record that the clip was reviewed.
+        A clip that is saved with corrections counts as reviewed. Once all are undone, saving restores the prediction.
 
         Raises:
             FootageError, InputError: If the footage is missing or has changed.
         """
-        results = ResultFolder(location(self.folder.parent))
         if self.is_saved:
-            file = location(self.folder / RESULT_FILE)
-            record = {**json.loads(file.read_bytes()), "review": _review_record(self.corrections)}
-            file.write_bytes(json.dumps(record, indent=1).encode())
-            self.is_reviewed = True
-        else:
-            self._write_results(results, on_frame)
+            return
+        results = ResultFolder(location(self.folder.parent))
+        self._write_results(results, on_frame)
         refresh_gallery(results)
 
+    def mark_reviewed(self, *, is_reviewed: bool) -> None:
+        """Record that a clip needs no correction, or withdraw that. Raises InputError if it has corrections."""
+        with self._lock:
+            if self.corrections or not self.is_saved:
+                raise InputError("this clip has corrections: save it, which also marks it as reviewed")
+            file = location(self.folder / RESULT_FILE)
+            record = {**json.loads(file.read_bytes()), "review": review_record(())}
+            if not is_reviewed:
+                del record["review"]
+            file.write_bytes(json.dumps(record, indent=1).encode())
+            self.is_reviewed = is_reviewed
+        refresh_gallery(ResultFolder(location(self.folder.parent)))
+
     def _write_results(self, results: ResultFolder, on_frame: Callable[[int], None]) -> None:
-        corrections = self.corrections
-        effects = dict(self._effects)
+        with self._lock:
+            corrections = self.corrections
+            effects = dict(self._effects)
+        prediction = self._prediction
         clip = CorrectedClip(
             num_frames=self.num_frames,
             size=self.size,
             ids=lambda frame: apply_corrections(self.predicted_ids(frame), frame, corrections, effects),
             names=object_names(corrections),
-            record=_review_record(corrections),
+            confidence=object_confidences({each.id: each.confidence for each in prediction.objects}, corrections),
+            record=review_record(corrections) if corrections else None,
+            doubt=None if corrections else prediction.doubt,
         )
         with results.scratch(self.name) as folder:
             write_corrected(self.folder, folder, clip, on_frame)
-            predicted = next(path for name in _MASK_FOLDERS if (path := self.folder / name).exists())
-            shutil.copytree(predicted, folder / _PREDICTED_FOLDER)
+            if corrections:
+                predicted = next(path for name in _MASK_FOLDERS if (path := self.folder / name).exists())
+                shutil.copytree(predicted, folder / PREDICTED_FOLDER)
+                prediction.write(folder)
             with self._lock:  # no correction may arrive between this copy and the swap of the folders
-                shutil.copy(self.folder / CORRECTIONS_FILE, folder)
-                with suppress(FileNotFoundError):
-                    shutil.copytree(self.folder / CORRECTIONS_FOLDER, folder / CORRECTIONS_FOLDER)
+                results.keep_corrections(self.name, folder)
                 results.publish(folder, self.name)
                 self._saved_ids = tuple(each.id for each in corrections)
-                self.is_reviewed = True
+                self.is_reviewed = bool(corrections)
 
     def _append(self, correction: Correction, effect: Effect | None) -> None:
         with self._lock:
@@ -261,10 +286,32 @@ class ClipReview:
             if effect is not None:
                 location(self._effect_file(correction)).write_bytes(effect.pack())
                 self._effects[correction.id] = effect
+            else:
+                self._store_id_maps(correction)
             self.corrections += (correction,)
             self._undone = []
             self._write()
             self._changes.append(self._span(correction, effect))
+
+    def _store_id_maps(self, correction: Correction) -> None:
+        """Store where the objects of a correction were predicted, to recognise them in a new segmentation."""
+        lifetimes = (self._lifetimes[each] for each in named_ids(correction) if each in self._lifetimes)
+        frames = {frame for first, last in lifetimes for frame in (first, (first + last) // 2, last)}
+        file = location(self._effect_file(correction))
+        if frames:
+            file.write_bytes(pack_id_maps({frame: small(self.predicted_ids(frame)) for frame in sorted(frames)}))
+        else:
+            file.delete()
+
+    def _changes_nothing(self, correction: Correction) -> bool:
+        match correction:
+            case Name():
+                return object_names(self.corrections).get(correction.object, "") == correction.name.strip()
+            case Confirm():
+                return correction.frame in self.locked_frames
+            case Join():
+                return correction.object == correction.into
+        return False
 
     def _span(self, correction: Correction, effect: Effect | None) -> Span:
         if effect is not None:
@@ -284,7 +331,7 @@ class ClipReview:
         file = self.folder / CORRECTIONS_FILE
         if not file.exists():
             return
-        self._file_content = file.read_bytes()
+        self._file_content = read_document(location(file), MAX_FILE_BYTES).encode()
         self.corrections, segmentation = read_corrections(self._file_content, str(file))
         for each in self.corrections:
             if isinstance(each, PixelEdit):
@@ -296,22 +343,40 @@ class ClipReview:
     def _replay(self) -> None:
         """Transfer the corrections to a new segmentation of the clip; every edit then has to be propagated again."""
         edits = [each for each in self.corrections if isinstance(each, PixelEdit)]
-        predicted = {each.id: small(self.predicted_ids(each.frame)) for each in edits}
-        matches = match_objects((self._effects[edit_id].predicted_ids, ids) for edit_id, ids in predicted.items())
+        before = {each.frame: self._effects[each.id].predicted_ids for each in edits}
+        for each in self.corrections:
+            if not isinstance(each, PixelEdit) and (file := self._effect_file(each)).exists():
+                before |= {at: ids for at, ids in unpack_id_maps(file.read_bytes()).items() if at < self.num_frames}
+        predicted = {frame: small(self.predicted_ids(frame)) for frame in before}
+        matches = match_objects((before[frame], ids) for frame, ids in predicted.items())
         for each in edits:
             kept = {each.frame, *self.locked_frames}
             regions = {frame: region for frame, region in self._effects[each.id].regions.items() if frame in kept}
-            self._effects[each.id] = Effect(regions=regions, predicted_ids=predicted[each.id])
+            self._effects[each.id] = Effect(regions=regions, predicted_ids=predicted[each.frame])
             location(self._effect_file(each)).write_bytes(self._effects[each.id].pack())
         self.corrections = tuple(
             each.model_copy(update={"merges": each.adds}) if isinstance(each, Prompt) else each
-            for each in remap_ids(self.corrections, matches, self._predicted_objects)
+            for each in remap_ids(self.corrections, matches, self._lifetimes)
         )
         self._write()
+        for each in self.corrections:
+            if not isinstance(each, PixelEdit):
+                self._store_id_maps(each)
 
     def _write(self) -> None:
-        self._file_content = corrections_json(self.corrections, self._segmentation)
-        location(self.folder / CORRECTIONS_FILE).write_bytes(self._file_content)
+        file = location(self.folder / CORRECTIONS_FILE)
+        if self.corrections:
+            content = corrections_json(self.corrections, self._segmentation)
+            file.write_bytes(content)
+        else:  # a clip with this file counts as corrected when it is segmented again
+            content = b""
+            file.delete()
+        self._file_content = content
+
+    def _require_objects(self, ids: Iterable[int]) -> None:
+        known = {*self._lifetimes, *(number for each in self.corrections for number in named_ids(each))}
+        if absent := set(ids) - (known - removed_objects(self.corrections)):
+            raise InputError(f"object {min(absent)} does not exist, or no longer: choose one from the timeline")
 
     def _require_frame(self, frame: int) -> None:
         if not 0 <= frame < self.num_frames:
@@ -320,10 +385,5 @@ class ClipReview:
     def _require_no_other_writer(self) -> None:
         """Raise InputError if another process has changed the corrections, since writing would discard its work."""
         file = self.folder / CORRECTIONS_FILE
-        if (file.read_bytes() if file.exists() else b"") != self._file_content:
+        if (read_document(location(file), MAX_FILE_BYTES).encode() if file.exists() else b"") != self._file_content:
             raise InputError(f"{self.name} was corrected by another process: restart gwm review to load its changes")
-
-
-def _review_record(corrections: tuple[Correction, ...]) -> dict[str, Any]:
-    """Return the ``review`` field of ``result.json``."""
-    return {**edited_frames(corrections), "corrections": [each.id for each in corrections]}

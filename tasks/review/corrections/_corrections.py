@@ -113,6 +113,8 @@ class Confirm(_Correction):
 PixelEdit = Click | Prompt | Stroke
 Correction = Annotated[Click | Prompt | Stroke | Name | Join | Split | Delete | Confirm, Field(discriminator="do")]
 
+MAX_FILE_BYTES = 256 << 20  # of corrections.json; the longest stroke takes 140 kB
+
 _NEWEST_FORMAT = 4  # 2 added prompts, 3 added ``Prompt.merges``, 4 added ids above 255
 _CORRECTIONS = TypeAdapter(tuple[Correction, ...])
 _CORRECTION: TypeAdapter[Correction] = TypeAdapter(Correction)
@@ -147,7 +149,7 @@ def corrections_json(corrections: Sequence[Correction], segmentation: str) -> by
 def read_corrections(data: bytes, name: str) -> tuple[tuple[Correction, ...], str]:
     """Parse the output of ``corrections_json``; raises InputError that names the file, or NewerReleaseError."""
     try:
-        record = unstamped(load_json(data, name), name, known=_NEWEST_FORMAT)
+        record = unstamped(load_json(data, name, MAX_FILE_BYTES), name, known=_NEWEST_FORMAT)
         return _CORRECTIONS.validate_python(record["corrections"]), str(record["segmentation"])
     except ValidationError as error:
         detail = _first_error(error)
@@ -235,9 +237,40 @@ def edits_to_propagate(corrections: Sequence[Correction]) -> list[PixelEdit]:
 
 
 def object_names(corrections: Sequence[Correction]) -> dict[int, str]:
-    """Return the latest name of each named object."""
-    names = {each.object: each.name.strip() for each in corrections if isinstance(each, Name)}
+    """Return the latest name of each named object. An unnamed object takes the name of one that is merged into it."""
+    names: dict[int, str] = {}
+    for each in corrections:
+        if isinstance(each, Name):
+            names[each.object] = each.name.strip()
+        elif isinstance(each, Join) and not names.get(each.into):
+            names[each.into] = names.get(each.object, "")
     return {object_id: name for object_id, name in names.items() if name}
+
+
+def object_confidences(
+    predicted: Mapping[int, float | None], corrections: Sequence[Correction]
+) -> dict[int, float | None]:
+    """Return the confidence of the predicted objects, and of the parts that were split off them."""
+    confidences = dict(predicted)
+    for each in corrections:
+        if isinstance(each, Split) and each.object in confidences:
+            confidences[each.into] = confidences[each.object]
+    return confidences
+
+
+def named_ids(correction: Correction) -> list[int]:
+    """Return the objects that a correction refers to or creates."""
+    return [number for key in ("object", "into") if (number := getattr(correction, key, 0))]
+
+
+def review_record(corrections: Sequence[Correction]) -> dict[str, object]:
+    """Return the ``review`` field of ``result.json``."""
+    return {
+        **edited_frames(corrections),
+        "corrections": [each.id for each in corrections],
+        "masks_edited": not all(isinstance(each, Name | Confirm) for each in corrections),
+        "supervised_model": "SAM 2" if any(isinstance(each, Prompt) for each in corrections) else None,
+    }
 
 
 def removed_objects(corrections: Sequence[Correction]) -> set[int]:
@@ -259,7 +292,7 @@ def edited_frames(corrections: Sequence[Correction]) -> dict[str, list[int]]:
 
 
 def _highest_id(corrections: Sequence[Correction]) -> int:
-    return max((getattr(each, key, 0) for each in corrections for key in ("object", "into")), default=0)
+    return max((number for each in corrections for number in named_ids(each)), default=0)
 
 
 def unused_id(used: Sequence[int], corrections: Sequence[Correction]) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import logging
+from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
 
@@ -19,8 +19,6 @@ from tasks.registry import load_things_model
 from tasks.review.local_edits._click_network import click_input, click_position, load_network, network_inputs
 from tasks.settings import Settings
 
-_logger = logging.getLogger(__name__)
-
 _THRESHOLD = 0.5
 _RELATIVE_THRESHOLD = 0.7  # of the probability at the click, if that is lower: every click must change something
 _ROI_AREA_RANGE = (0.5, 1.3)  # if the region's own ROI differs more from the first ROI, the network runs again on it
@@ -31,7 +29,14 @@ _NUM_PATCHES = 252  # per ROI; more patches gain little accuracy and make every 
 
 
 class LabelFreeClicks:
-    """Predicts the region that a click refers to. It also works, less accurately, without the feature network."""
+    """Predicts the region that a click refers to. It also works, less accurately, without the feature network.
+
+    Args:
+        on_fallback: Gets the reason if that network cannot be loaded.
+    """
+
+    def __init__(self, on_fallback: Callable[[WeightsError], None] = lambda error: None) -> None:
+        self._on_fallback = on_fallback
 
     @cached_property
     def _objectness_model(self) -> Things | None:
@@ -40,7 +45,7 @@ class LabelFreeClicks:
         try:
             model = load_things_model()
         except WeightsError as error:
-            _logger.warning("clicks will be less accurate: %s", error)
+            self._on_fallback(error)
             return None
         model.config = replace(model.config, segment_cells=_NUM_PATCHES)
         return model

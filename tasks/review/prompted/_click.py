@@ -49,8 +49,18 @@ class ClickContext:
 
     @property
     def removes(self) -> bool:
-        """Whether this is a negative click."""
-        return self.clicked > 0 and self.target in (None, self.clicked)
+        """Whether this is a negative click. With a selected object, a click only adds."""
+        return self.clicked > 0 and self.target is None
+
+    def is_needless(self, *, on_mask: bool | None = None) -> bool:
+        """Return whether the pixel is already as the user wants it.
+
+        ``on_mask`` is whether the user saw a mask there. If an earlier click or its propagation has changed that since,
+        this click would do the opposite of what was meant.
+        """
+        if self.target is None:
+            return on_mask is not None and on_mask != self.removes
+        return self.clicked > 0 and self.clicked == self.target
 
     def as_local_edit(self, predict_region: Callable[[int], Mask]) -> tuple[Click | Prompt, Mask]:
         """Change only the region around the click. ``predict_region`` gets the id that the region is to have."""

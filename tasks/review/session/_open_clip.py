@@ -20,6 +20,7 @@ from tasks.review.corrections import (
     Correction,
     PixelEdit,
     Prompt,
+    Split,
     Stroke,
     new_id,
     object_names,
@@ -100,10 +101,13 @@ class OpenClip:
         """Return the id and the name, which may be empty, of each object."""
         names = object_names(self.clip.corrections)
         painted = {each.object for each in self.clip.corrections if isinstance(each, PixelEdit)}
-        ids = {*self.monitor.overview.spans, *painted} - removed_objects(self.clip.corrections) - {0}
+        split_off = {each.into for each in self.clip.corrections if isinstance(each, Split)}
+        ids = {*self.monitor.overview.spans, *painted, *split_off} - removed_objects(self.clip.corrections) - {0}
         return [(object_id, names.get(object_id, "")) for object_id in sorted(ids)]
 
-    def click(self, frame: int, point: Pixel, target: int | None, image: Image | bytes) -> Click | Prompt | None:
+    def click(
+        self, frame: int, point: Pixel, target: int | None, image: Image | bytes, *, on_mask: bool | None = None
+    ) -> Click | Prompt | None:
         """Apply a click and return its correction, or None if it changes nothing.
 
         Args:
@@ -111,14 +115,19 @@ class OpenClip:
             point: The click position (x, y) in mask pixels.
             target: The selected object, as in ``ClickContext``.
             image: The frame at any resolution, as an array or as the bytes of an image file.
+            on_mask: Whether the page showed a mask at that position.
         """
         with PRIORITY.held(_REDRAW_SECONDS), self._click_lock:  # each click builds on the previous one
-            return self._paint(*self.start_worker().interpret(self._context(frame, point, target), image))
+            click = self._context(frame, point, target)
+            if click.is_needless(on_mask=on_mask):
+                return None
+            return self._paint(*self.start_worker().interpret(click, image))
 
     def prefetch_click(self, frame: int, point: Pixel, target: int | None, image: Image | bytes) -> bool:
         """Precompute part of a click while the pointer hovers there; return False if more remains to be done."""
         with PRIORITY.held():
-            return self.start_worker().prefetch(self._context(frame, point, target), image)
+            click = self._context(frame, point, target)
+            return click.is_needless() or self.start_worker().prefetch(click, image)
 
     def correct(self, fields: Mapping[str, Any]) -> Correction | None:
         """Apply any correction except a click, given its fields without ``id``; return None if it changes nothing.
@@ -126,7 +135,7 @@ class OpenClip:
         ``"object": "new"`` creates an object. A stroke without an object extends the one it touches, or creates one.
 
         Raises:
-            InputError: If the fields are not a valid correction.
+            InputError: If the fields are not a valid correction of this clip.
         """
         complete = {**fields, "id": new_id()}
         if complete.get("do") == "part":
@@ -142,8 +151,22 @@ class OpenClip:
             if is_unassigned and (touched := touching_object(mask, self.clip.ids(correction.frame))):
                 correction = correction.model_copy(update={"object": touched})
             return self._paint(correction, mask)
-        self.clip.correct(correction)
-        return correction
+        if isinstance(correction, Split):
+            self._require_two_parts(correction)
+        return correction if self.clip.correct(correction) else None
+
+    def _require_two_parts(self, split: Split) -> None:
+        frames = sorted(self.monitor.possible_frames(split.object), key=lambda frame: abs(frame - split.frame))
+        parts = {
+            f"before frame {split.frame}": [frame for frame in frames if frame < split.frame],
+            f"from frame {split.frame} on": [frame for frame in frames if frame >= split.frame],
+        }
+        for when, part in parts.items():
+            if not any(split.object in self.clip.ids(frame) for frame in part):
+                raise InputError(
+                    f"nothing to split: object {split.object} is not visible {when}; "
+                    "go to the first frame in which its mask is on another object"
+                )
 
     def _paint(self, edit: _Edit, mask: Mask) -> _Edit | None:
         if not self.clip.paint(edit, mask):

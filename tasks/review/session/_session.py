@@ -15,6 +15,7 @@ from model.errors import GwmError
 from tasks.errors import InputError
 from tasks.footage import natural_key
 from tasks.review.session._browser import write_proxy_video
+from tasks.review.session._messages import message_of
 from tasks.review.session._open_clip import Job, OpenClip
 from tasks.review.session._priority import lower_thread_priority
 from tasks.segmentation import ResultFolder
@@ -121,12 +122,13 @@ class ReviewSession:
         opened.resume_propagation()
 
         def save(on_frame: Callable[[int], None]) -> None:
-            while opened.worker and opened.worker.is_busy:
+            while opened.clip.next_to_propagate():
+                if opened.worker and opened.worker.error:  # the files would never get the rest of that edit
+                    raise InputError(f"not saved: {opened.worker.error}")
                 time.sleep(_POLL_SECONDS)
             opened.clip.save(on_frame)
 
-        if opened.save_job is None or opened.save_job.is_done:
-            opened.save_job = self._submit(save, opened.clip.num_frames)
+        opened.save_job = self._submit(save, opened.clip.num_frames)
         return opened.save_job
 
     def proxy_video(self, index: int) -> Path:
@@ -162,7 +164,7 @@ class ReviewSession:
                 work(on_frame)
             except Exception as error:  # the page displays it
                 _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "job", exc_info=True)
-                job.error = str(error)
+                job.error = message_of(error)
             job.is_done = True
 
         self._jobs.submit(run)

@@ -14,7 +14,7 @@ from itertools import islice
 import cv2
 import numpy as np
 
-from model.errors import GwmError
+from model.errors import GwmError, WeightsError
 from model.masks import Image, Mask, PackedRegion, resize_linear
 from model.sam2 import Sam2
 from tasks.compute import return_free_memory
@@ -24,6 +24,7 @@ from tasks.footage import DecodeOptions, iterate_frames
 from tasks.review.corrections import Click, ClipReview, PixelEdit, Prompt
 from tasks.review.local_edits import LabelFreeClicks, propagate_edit
 from tasks.review.prompted import ClickContext, FrameSegmenter, propagate_prompt
+from tasks.review.session._messages import message_of
 from tasks.review.session._priority import PRIORITY, lower_thread_priority
 from tasks.segmentation import footage_of
 from tasks.text import plural
@@ -76,6 +77,7 @@ class EditWorker:
         progress: Of that stage, in 0..1.
         error: Why propagation failed, or empty.
         download: Progress of the SAM 2 download, or None.
+        fallback: Which network of the clicks is unavailable and why, or empty.
     """
 
     def __init__(self, clip: ClipReview) -> None:
@@ -85,7 +87,8 @@ class EditWorker:
         self.error = ""
         self.download: float | None = None
         self._frames: FrameStore | None = None
-        self._label_free = LabelFreeClicks()
+        self.fallback = ""
+        self._label_free = LabelFreeClicks(partial(self._fall_back, "DINOv2"))
         self._network = _CLICK_THREAD.submit(self._load_network)
         self._current: tuple[int, Image, FrameSegmenter | None] | None = None
         self._has_work = threading.Event()
@@ -158,9 +161,18 @@ class EditWorker:
         def on_bytes(received: int, total: int | None) -> None:
             self.download = received / total if total else 0.0
 
-        network = load_sam2(on_bytes)
-        self.download = None
-        return network
+        try:
+            return load_sam2(on_bytes)
+        except WeightsError as error:
+            self._fall_back("SAM 2", error)
+            return None
+        finally:
+            self.download = None
+
+    def _fall_back(self, network: str, error: WeightsError) -> None:
+        message = f"{network} is unavailable, so clicks correct less: {error}"
+        _logger.warning("%s", message)
+        self.fallback = self.fallback or message
 
     def _run(self) -> None:
         lower_thread_priority()
@@ -180,7 +192,7 @@ class EditWorker:
                     return_free_memory()
             except Exception as error:  # the page displays it, and the next edit retries
                 _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "propagate", exc_info=True)
-                self.error = f"cannot propagate edits to other frames: {error}"
+                self.error = f"cannot propagate edits to other frames: {message_of(error)}"
             self.stage = ""
             with self._lock:
                 self._has_ended = self._is_stopped or self._is_closing.is_set()

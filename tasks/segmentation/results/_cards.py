@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from itertools import pairwise
 from typing import Annotated
 
 from pydantic import Field
 
 from tasks.segmentation.results._write import ClipSummary
-
-_JUMP = 0.5
-"""Area change between consecutive masks, as a fraction of the larger one, that normal motion does not reach."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -21,6 +17,7 @@ class ClipCard:
 
     Attributes:
         name: Name of its result folder.
+        object_names: The distinct names that objects were given in ``gwm review``.
         size: Height and width. None in results of the first release, as is ``mean_share``.
         mean_share: Mean foreground fraction of a frame.
         doubt: A warning that says why the masks may be wrong and what to try.
@@ -37,6 +34,7 @@ class ClipCard:
     num_frames: int
     num_empty_frames: int = 0
     num_objects: int = 0
+    object_names: tuple[str, ...] = ()
     size: tuple[int, int] | None = None
     mean_share: float | None = None
     rule: str = "method"
@@ -57,25 +55,13 @@ def card_of(summary: ClipSummary, written: float) -> ClipCard:
         num_frames=summary.num_frames,
         num_empty_frames=summary.num_empty_frames,
         num_objects=len(summary.objects),
+        object_names=tuple(dict.fromkeys(each.name for each in summary.objects if each.name)),
         size=summary.size,
         mean_share=round(summary.mean_share, 5),
         rule=summary.rule,
         doubt="; ".join(filter(None, (summary.doubt, *summary.notices))) or None,
-        signs=mask_warnings(summary),
+        signs=summary.mask_warnings,
         adapted=summary.adaptation.sentence if summary.adaptation else None,
         seconds=round(summary.seconds, 2),
         written=written,
     )
-
-
-def mask_warnings(summary: ClipSummary) -> dict[str, float]:
-    """Return warnings about a clip's masks, each with the fraction of frames that it affects."""
-    cuts = {first for first, _ in summary.pieces}
-    steps = [pair for frame, pair in enumerate(pairwise(summary.shares), 1) if frame not in cuts]
-    counts = {
-        "damaged": len(summary.damaged),
-        "empty": summary.num_empty_frames if summary.mean_share else 0,
-        "masks jump": sum(abs(before - after) > _JUMP * max(before, after) for before, after in steps),
-    }
-    total = summary.num_frames
-    return {f"{sign} in {count} of {total} frames": round(count / total, 4) for sign, count in counts.items() if count}

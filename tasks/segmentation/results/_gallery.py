@@ -66,13 +66,18 @@ def write_gallery(
             write(sorted(known, key=natural_key))
             return page.uri
         for found in results.listings_for_page():
-            changed = [(name, when) for name, when in found if not (card := known.get(name)) or card.written != when]
+            changed = [(name, when) for name, when in found if _is_outdated(known.get(name), when)]
             read = mapped(lambda each: read_card(results.place / each[0], each[1]), changed, _READ_AT_ONCE)
             known.update((each.name, each) for each in read if each)
             write(name for name, _ in found)
     except OSError as error:
         raise StorageError(f"can not write {page.uri}: {error}") from error
     return page.uri
+
+
+def _is_outdated(card: ClipCard | None, written: float) -> bool:
+    """Return whether a result has to be read again. The pages of 0.6.0 and earlier lack the names of objects."""
+    return card is None or card.written != written or (card.review == "corrected" and not card.object_names)
 
 
 def refresh_gallery(results: ResultFolder) -> None:

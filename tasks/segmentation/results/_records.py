@@ -27,7 +27,8 @@ def write_records(
     if origin.supervised_model:
         foreground = {**record["foreground"], "label_free": False}
         record = {**record, "foreground": foreground, "supervised_model": origin.supervised_model}
-    (folder / PAGE_FILE).write_text(summary.to_html(origin.model, origin.supervised_model), encoding="utf-8")
+    page = summary.to_html(origin.model, origin.supervised_model, record.get("review"))
+    (folder / PAGE_FILE).write_text(page, encoding="utf-8")
     (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
     (folder / PROVENANCE_FILE).write_text(origin.to_json(), encoding="utf-8")
     write_summary(folder, request, summary)

@@ -9,7 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -35,6 +37,8 @@ from tasks.visualisation.pictures import OBJECT_PALETTE, objects_overlay, resize
 MASK_FOLDER = "masks"
 _MIN_PAGE_ROWS = 6  # the page of a long clip shows between this and twice as many frames
 _PICTURE_HEIGHT = 200
+_JUMP = 0.5
+"""Area change between consecutive masks, as a fraction of the larger one, that normal motion does not reach."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -48,7 +52,7 @@ class SegmentedFrame:
     probabilities: Tensor
     grouping: Grouping
     first: bool
-    confidence: Mapping[int, float]
+    confidence: Mapping[int, float | None]
     extents: Mapping[int, Extent] | None = None
     """Those of its objects, if they were measured for the overlay."""
     repeats_last: bool = False
@@ -141,8 +145,26 @@ class ClipSummary:
         middle = self.rows[len(self.rows) // 2]
         return replace(self, rows=(replace(middle, tiles={"foreground": self.poster}),), cards=(), counts=())
 
-    def to_html(self, model: MaskModel, supervised_model: str | None = None) -> str:
-        """Render the clip's page. It links to the overlay and the masks, and embeds its other images."""
+    @property
+    def mask_warnings(self) -> dict[str, float]:
+        """Warnings about the masks, each with the fraction of frames that it affects."""
+        cuts = {first for first, _ in self.pieces}
+        steps = [pair for frame, pair in enumerate(pairwise(self.shares), 1) if frame not in cuts]
+        counts = {
+            "damaged": len(self.damaged),
+            "empty": self.num_empty_frames if self.mean_share else 0,
+            "masks jump": sum(abs(before - after) > _JUMP * max(before, after) for before, after in steps),
+        }
+        total = self.num_frames
+        return {f"{sign} in {n} of {total} frames": round(n / total, 4) for sign, n in counts.items() if n}
+
+    def to_html(
+        self, model: MaskModel, supervised_model: str | None = None, review: Mapping[str, Any] | None = None
+    ) -> str:
+        """Render the clip's page. It links to the overlay and the masks, and embeds its other images.
+
+        ``review`` is that field of ``result.json``.
+        """
         peak = max(self.counts, default=0)
         return render(
             "clip.html",
@@ -150,6 +172,7 @@ class ClipSummary:
             clip=self,
             model=model,
             supervised_model=supervised_model,
+            review=review or {},
             curve=curve(self.shares, label="foreground fraction of each frame"),
             peak=peak,
             count_curve=curve([count / max(1, peak) for count in self.counts], label="objects over time", pool=max),
@@ -256,8 +279,8 @@ class _MaskFiles:
         self._provenance = provenance
         self._tally = ObjectTally()
         self._cards = ObjectCards()
-        self._confidence = dict[int, float]()
-        self._latest: Mapping[int, float] = {}
+        self._confidence = dict[int, float | None]()
+        self._latest: Mapping[int, float | None] = {}
         self._pixels: tuple[bytes, bytes] | None = None
         self.counts: list[int] = []
         for place in (self._masks, self._objects):

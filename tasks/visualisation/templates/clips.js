@@ -1,5 +1,6 @@
 "use strict";
 const AT_ONCE = 120; // cards rendered per batch of the infinite scroll
+const MAX_NAMES = 5; // of objects, on a card
 const byId = (id) => document.getElementById(id);
 const read = (id) => JSON.parse(byId(id).textContent);
 const choice = byId("choice"), gallery = byId("gallery"), end = byId("end");
@@ -31,6 +32,7 @@ function describe(clip) {
   if (clip.rule && clip.rule !== "method") parts.push(`${clip.rule} rule`);
   if (clip.mean_share) parts.push(`${(100 * clip.mean_share).toFixed(1)} % foreground`);
   if (clip.num_objects > 1) parts.push(`${clip.num_objects} objects`);
+  if (clip.object_names) parts.push(clip.object_names.slice(0, MAX_NAMES).join(", ") + (clip.object_names.length > MAX_NAMES ? ", …" : ""));
   return parts.join(" · ");
 }
 
@@ -42,7 +44,7 @@ function draw(item) {
     picture.remove();
     title.textContent = item.source;
     line.textContent = item.detail;
-    add(text, "span", item.reason, "badge warn");
+    add(text, "span", item.reason.replaceAll("_", " "), "badge warn");
     return card;
   }
   const folder = encodeURIComponent(item.name);
@@ -69,7 +71,8 @@ function choose() {
   const { words, show, order } = Object.fromEntries(new FormData(choice));
   history.replaceState(null, "", `#${new URLSearchParams(new FormData(choice))}`); // keeps the filter for the back button and links
   const wanted = words.toLowerCase().split(/\s+/);
-  const matches = (item) => wanted.every((word) => `${item.name ?? ""} ${item.source}`.toLowerCase().includes(word));
+  const textOf = (item) => [item.name, item.source, ...item.object_names ?? []].join(" ").toLowerCase();
+  const matches = (item) => wanted.every((word) => textOf(item).includes(word));
   waiting = shown[show]().filter(matches).sort(orders[order]);
   end.textContent = `${waiting.length} of ${shown[show]().length} shown`;
   gallery.replaceChildren();

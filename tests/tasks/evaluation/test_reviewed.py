@@ -39,7 +39,7 @@ def test_results_that_moved_with_their_videos_are_found_by_content(tmp_path: Pat
     new = tmp_path / "new"
     (old / "videos").mkdir(parents=True)
     with ReviewSession(segmented([write_video(old / "videos/owl.mp4", 4)], old / "out")) as session:
-        session.save(0)
+        session.clip(0).clip.mark_reviewed(is_reviewed=True)
     old.rename(new)
     (new / place).parent.mkdir(parents=True, exist_ok=True)
     (new / "videos/owl.mp4").rename(new / place)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pytest
@@ -14,7 +15,7 @@ from tasks.errors import FootageError, InputError
 from tasks.inspection import trace
 from tasks.object_options import ObjectOptions
 from tasks.review.corrections._clip import ClipReview
-from tasks.review.corrections._corrections import Click, Delete, Join, Name, new_id
+from tasks.review.corrections._corrections import Click, Delete, Join, Name, Prompt, Split, new_id, object_names
 from tasks.settings import Settings
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
@@ -105,8 +106,83 @@ def test_a_clip_without_faults_is_reviewed_as_it_is(result: Path) -> None:
     clip = ClipReview(result)
     assert (clip.is_saved, clip.is_reviewed) == (True, False)
     clip.save()
-    assert ClipReview(result).is_reviewed
+    assert not ClipReview(result).is_reviewed
+    for is_reviewed in (True, False):
+        clip.mark_reviewed(is_reviewed=is_reviewed)
+        assert ClipReview(result).is_reviewed == is_reviewed
     assert {path: path.stat().st_mtime_ns for path in result.rglob("*.png")} == before
+
+
+def read_record(result: Path) -> dict[str, Any]:
+    return json.loads((result / "result.json").read_text())
+
+
+@pytest.fixture
+def doubtful(result: Path) -> Path:
+    """A result with a warning, whose object has a confidence of 0.625."""
+    record = read_record(result) | {"doubt": "the masks may be wrong"}
+    record["objects"][0]["confidence"] = 0.625
+    (result / "result.json").write_text(json.dumps(record))
+    return result
+
+
+def test_saving_after_undoing_everything_restores_the_prediction(doubtful: Path) -> None:
+    record = read_record(doubtful)
+    files = {path: path.read_bytes() for path in (*doubtful.glob("[mo]*/*.png"), doubtful / "provenance.json")}
+    clip = ClipReview(doubtful)
+    clip.correct(Delete(id=new_id(), object=1))
+    clip.save()
+    clip = ClipReview(doubtful)
+    assert clip.undo()
+    assert clip.new_object() == 2
+    clip.save()
+    assert read_record(doubtful) == record
+    assert {path: path.read_bytes() for path in files} == files
+    assert not any((doubtful / name).exists() for name in ("found", "corrections.json"))
+    assert '"review"' not in (doubtful.parent / "index.html").read_text()
+
+
+def test_a_result_that_kept_only_its_predicted_masks_invents_no_confidence(doubtful: Path) -> None:
+    clip = ClipReview(doubtful)
+    clip.correct(Delete(id=new_id(), object=1))
+    clip.save()
+    (doubtful / "found/objects.json").unlink()  # 0.6.0 did not write it
+    clip = ClipReview(doubtful)
+    clip.undo()
+    clip.save()
+    assert [(each["id"], each["confidence"]) for each in read_record(doubtful)["objects"]] == [(1, None)]
+
+
+def test_names_and_confidences_follow_splits_and_merges(doubtful: Path) -> None:
+    clip = ClipReview(doubtful)
+    clip.correct(Split(id=new_id(), object=1, frame=2, into=2))
+    clip.correct(Split(id=new_id(), object=2, frame=4, into=3))
+    clip.correct(Name(id=new_id(), object=1, name="Fox"))
+    clip.correct(Join(id=new_id(), object=1, into=2))
+    with pytest.raises(InputError, match="object 1 does not exist"):
+        clip.correct(Join(id=new_id(), object=3, into=1))
+    assert not clip.correct(Name(id=new_id(), object=2, name="Fox "))
+    clip.save()
+    found = [(each["id"], each["name"], each["confidence"]) for each in read_record(doubtful)["objects"]]
+    assert found == [(2, "Fox", 0.625), (3, None, 0.625)]
+
+
+def test_the_page_says_that_masks_were_corrected_and_how(result: Path) -> None:
+    assert "without labels" in (result / "index.html").read_text()
+    clip = ClipReview(result)
+    clip.paint(Prompt(id=new_id(), frame=2, x=0, y=0, object=1, adds=True), np.ones(clip.size, bool))
+    clip.save()
+    page = (result / "index.html").read_text()
+    assert "without labels" not in page
+    assert "The clicks prompted SAM 2" in page
+    assert "masks jump in 2 of 6 frames" in page
+    assert not read_record(result)["foreground"]["label_free"]
+
+
+def test_a_name_alone_survives_a_new_segmentation(result: Path) -> None:
+    ClipReview(result).correct(Name(id=new_id(), object=1, name="Fox"))
+    segmented([result.parents[1] / "fox.mp4"], result.parent, limits=ObjectOptions(min_seconds=0.1))
+    assert object_names(ClipReview(result).corrections) == {1: "Fox"}
 
 
 def test_nobody_writes_over_the_corrections_of_another(result: Path) -> None:

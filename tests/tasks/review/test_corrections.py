@@ -120,7 +120,7 @@ def test_the_file_says_all_in_plain_words() -> None:
     ("data", "error", "message"),
     [
         (b'{"format": 5, "release": "9.0", "corrections": []}', NewerReleaseError, "install gwm 9.0"),
-        (b'{"format": 1', InputError, "not a valid corrections file"),
+        (b'{"format": 1', InputError, "corrections.json is not valid JSON"),
         (b"[]", InputError, "not a valid corrections file"),
         (
             b'{"segmentation": "", "corrections": [{"id": "../elsewhere", "do": "delete", "object": 1}]}',

@@ -10,7 +10,6 @@ import pytest
 from PIL import Image
 
 from benchmarks.clicks import deepest
-from model.errors import WeightsError
 from model.masks import PackedRegion
 from model.masks.propagation import Keyframe, interpolate_mask, update_keyframe
 from model.sam2 import Embedding
@@ -119,16 +118,11 @@ def test_an_earlier_keyframe_keeps_its_mask_and_gains_the_changes():
     assert overlap(update_keyframe(keys, 3, frames[3], red[3]), red[3] | blue[3]) > 0.9
 
 
-def test_sam2_is_skipped_when_disabled_or_unavailable(monkeypatch, caplog):
-    def unreachable(*_, **__):
-        raise WeightsError("no network")
-
-    monkeypatch.setattr("tasks.weights.sam2.fetch_weights", unreachable)
+def test_sam2_is_not_downloaded_when_disabled(monkeypatch):
+    monkeypatch.setattr("tasks.weights.sam2.fetch_weights", lambda *_, **__: pytest.fail("downloaded"))
     monkeypatch.setenv("GWM_FEATURES", "auto")
-    for clicks, warns in (("label-free", False), ("sam2", True)):
-        monkeypatch.setenv("GWM_CLICKS", clicks)
-        assert load_sam2() is None
-        assert ("no network" in caplog.text) == warns
+    monkeypatch.setenv("GWM_CLICKS", "label-free")
+    assert load_sam2() is None
 
 
 @pytest.mark.slow

@@ -15,7 +15,8 @@ from tasks.errors import InputError
 from tasks.review import OpenClip, ReviewSession
 from tasks.review.corrections._corrections import Stroke, new_id
 from tasks.review.session._priority import PRIORITY
-from tests.tasks.support.two_squares import BLUE_SIDE, blue_square, pictures, segmented, write_video
+from tests.tasks.support import crowd
+from tests.tasks.support.two_squares import BLUE_SIDE, HEIGHT, WIDTH, blue_square, pictures, segmented, write_video
 
 NUM_FRAMES = 5
 
@@ -108,7 +109,52 @@ def test_a_failed_proxy_video_reports_why(out: Path, tmp_path: Path) -> None:
         job = session.clip(0).proxy_job
         assert job
         wait(lambda: job.is_done)
-        assert "b9.mp4" in job.error
+        assert job.error.startswith("the footage of b9 is no longer at")
+
+
+def test_an_edit_that_could_not_be_propagated_is_not_saved_in_part(out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasks.review.session._worker.iterate_frames", lambda *_: iter(()))
+    with ReviewSession(out) as session:
+        session.show(0).correct({"do": "stroke", "frame": 2, "points": [blue_square(2)], "radius": 9})
+        job = session.save(0)
+    assert job.error.startswith("not saved: cannot propagate")
+    assert session.unsaved() == ["b9"]
+
+
+def test_a_click_never_does_the_opposite_of_what_the_user_meant(out: Path) -> None:
+    opened = OpenClip(out / "b9")
+    frames, red, _ = pictures(NUM_FRAMES)
+    y, x = np.argwhere(red[2]).mean(0).astype(int).tolist()
+    assert opened.click(2, (x, y), 1, frames[2]) is None  # the object is selected, so a click adds
+    assert opened.click(2, (x, y), None, frames[2], on_mask=False) is None  # its mask arrived after the click
+    assert opened.click(2, blue_square(2), None, frames[2], on_mask=True) is None
+    assert opened.clip.corrections == ()
+
+
+def test_a_split_needs_the_object_on_both_sides(out: Path) -> None:
+    opened = OpenClip(out / "b9")
+    assert opened.correct({"do": "part", "object": 1, "frame": 3})
+    for object_id, frame, when in ((1, 0, "before frame 0"), (1, 3, "from frame 3 on"), (2, 3, "before frame 3")):
+        with pytest.raises(InputError, match=f"object {object_id} is not visible {when}"):
+            opened.correct({"do": "part", "object": object_id, "frame": frame})
+    assert opened.correct({"do": "part", "object": 2, "frame": 4})
+
+
+def test_an_object_of_one_pixel_is_listed_and_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def label_map(frame: int) -> np.ndarray:
+        ids = np.zeros((HEIGHT, WIDTH), np.uint8)
+        ids[50:90, 50:90] = 1
+        ids[0, 0] = 10 * (frame == 1)
+        return ids
+
+    monkeypatch.setattr("tasks.segmentation.measures._SIDE", WIDTH // 4)  # as for larger frames
+    monkeypatch.setattr(crowd, "label_map", label_map)
+    monkeypatch.setattr(crowd, "NUM_FRAMES", 3)
+    opened = OpenClip(crowd.write_result(tmp_path))
+    opened.monitor.update(3)
+    assert opened.monitor.overview.spans == {1: ((0, 2),), 10: ((1, 1),)}
+    assert opened.correct({"do": "delete", "object": 10})
+    assert (opened.objects(), opened.clip.ids(1).max()) == ([(1, "")], 1)
 
 
 def test_the_overview_page_marks_saved_clips_and_keeps_its_rejections(tmp_path: Path) -> None:
@@ -123,8 +169,9 @@ def test_the_overview_page_marks_saved_clips_and_keeps_its_rejections(tmp_path: 
     corrected = OpenClip(out / "a")
     corrected.correct({"do": "name", "object": 1, "name": "square"})
     corrected.clip.save()
-    OpenClip(out / "b").clip.save()
+    OpenClip(out / "b").clip.mark_reviewed(is_reviewed=True)
     assert [card.get("review") for card in listed("clips")] == ["corrected", "reviewed", None]
     assert listed("rejections") == rejections != []
+    assert listed("clips")[0]["object_names"] == ["square"]
     segmented(videos, out)  # reuses the results
     assert [card.get("review") for card in listed("clips")] == ["corrected", "reviewed", None]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cv2
 import numpy as np
 import pytest
 
@@ -75,6 +76,13 @@ def test_each_object_has_its_colour_and_its_number(frame: np.ndarray) -> None:
     assert len(written) > 20
     assert {int(ids[row, column]) for row, column in written} == {1, 3}
     assert np.array_equal(objects_overlay(frame, np.zeros_like(ids), numbered=True), frame)
+
+
+@pytest.mark.parametrize(("count", "min_distance"), [(12, 40), (20, 30)])
+def test_no_two_objects_have_similar_colours(count: int, min_distance: float) -> None:
+    colours = np.array([[object_colour(number + 1) for number in range(count)]], np.float32)
+    lab = cv2.cvtColor(colours / 255, cv2.COLOR_RGB2Lab)[0]
+    assert np.linalg.norm(lab[:, None] - lab, axis=2)[np.triu_indices(count, 1)].min() > min_distance
 
 
 def test_segments_are_blended_by_probability(frame: np.ndarray) -> None:

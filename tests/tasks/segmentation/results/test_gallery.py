@@ -15,7 +15,6 @@ import pytest
 from tasks.errors import Rejection
 from tasks.footage import FootageItem
 from tasks.segmentation import ClipCard, SegmentProgress, clip_tasks
-from tasks.segmentation.results._cards import mask_warnings
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._gallery import read_page, write_gallery
 from tasks.segmentation.results._result_folder import POSTER_FILE, RESULT_FILE, ResultFolder
@@ -56,8 +55,9 @@ def test_a_browser_lists_searches_and_sorts_the_clips(tmp_path: Path) -> None:
         for name, doubt in doubts.items()
     ]
     made[2] = replace(made[2], signs={"empty in 3 of 9 frames": 0.33})
+    made[3] = replace(made[3], object_names=("Libby", "red fox1"))
     page = Path(write_gallery(results, made, [Rejection(source=HOSTILE, reason="corrupt", detail="<b>")]))
-    assert titles(page, "words=FOX1&order=doubt") == ["fox10", "fox1"]
+    assert titles(page, "words=FOX1&order=doubt") == ["fox10", "b", "fox1"]
     assert titles(page, "show=rejected") == ["&lt;/script&gt;&lt;b&gt;fox&lt;/b&gt; &amp; #1?.mp4"]
 
 
@@ -112,7 +112,7 @@ def test_masks_that_jump_or_vanish_are_doubtful(tmp_path: Path) -> None:
     (choice,) = found.pieces
 
     def signs(*shares: float, **changes: object) -> dict[str, float]:
-        return mask_warnings(replace(found, shares=shares, num_frames=len(shares), **changes))
+        return replace(found, shares=shares, num_frames=len(shares), **changes).mask_warnings
 
     assert signs(0.2, 0.21, 0.25, 0.2) == {}
     assert signs(0.0, 0.0, 0.0, 0.0) == {}

@@ -75,7 +75,7 @@ def test_an_upgrade_renews_a_result_unless_it_was_reviewed(run, tmp_path: Path) 
     preset = SHIPPED.preset.with_settings(object_tracking=MultiObjectTracking(linking=None))
     upgraded = replace(SHIPPED, preset=preset, shipped=preset)
     assert (run(), run(spec=upgraded), run()) == (2, 2, 2)
-    ClipReview(tmp_path / "out/fox").save()
+    ClipReview(tmp_path / "out/fox").mark_reviewed(is_reviewed=True)
     stored = cache_key_of(tmp_path / "out/fox")
     assert (run(spec=upgraded), run("csv", spec=upgraded)) == (0, 1)
     assert cache_key_of(tmp_path / "out/fox") == stored  # corrections refer to it
