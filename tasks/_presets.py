@@ -8,9 +8,10 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tasks.documents import load_yaml
+from tasks.documents import MAX_DEPTH, load_yaml, read_document
 from tasks.errors import ConfigError, InputError
-from tasks.text import decode_text
+
+_MAX_QUOTED = 200  # characters of an override in a message
 
 
 class Override(NamedTuple):
@@ -21,7 +22,7 @@ class Override(NamedTuple):
     value: object
 
     def __str__(self) -> str:
-        return f"{self.key}={json.dumps(self.value)}"
+        return f"{self.key}={json.dumps(self.value, default=str)}"
 
 
 def parse_overrides(overrides: Iterable[str | Override]) -> tuple[Override, ...]:
@@ -33,15 +34,18 @@ def _parse(text: str) -> Override:
     key, separator, value = text.partition("=")
     if not separator or not key:
         raise ConfigError(f"--set {text!r}: expected key.path=value, such as optimisation.num_steps=500")
+    name = f"--set {text[:_MAX_QUOTED]!r}"
+    if key.count(".") >= MAX_DEPTH:
+        raise ConfigError(f"{name}: expected a key of a few parts, such as optimisation.num_steps")
     try:
-        return Override(key, load_yaml(value, f"--set {text!r}"))
+        return Override(key, load_yaml(value, name))
     except InputError as error:
         raise ConfigError(f"{error}. The value is not YAML such as 500 or [1, -1]") from error
 
 
 def with_overrides(tree: Mapping[str, Any], overrides: Iterable[Override]) -> dict[str, Any]:
     """Return a copy of a tree of plain values, with the overrides applied in order."""
-    changed: dict[str, Any] = json.loads(json.dumps(tree))
+    changed: dict[str, Any] = json.loads(json.dumps(tree, default=str))
     for override in overrides:
         *parents, leaf = override.key.split(".")
         group = changed
@@ -63,7 +67,7 @@ def read_preset(name: str, folder: Path) -> dict[str, Any]:
     if (path := preset_files(folder).get(name)) is None:
         raise ConfigError(f"no experiment {name!r}: expected one of {', '.join(preset_files(folder))}")
     try:
-        tree = load_yaml(decode_text(path.read_bytes(), str(path)), str(path))
+        tree = load_yaml(read_document(path), str(path))
     except InputError as error:
         raise ConfigError(str(error)) from error
     if tree is None:  # probably a failed copy; training with the defaults would take days

@@ -16,7 +16,7 @@ from jaxtyping import Bool, Float
 
 from model.masks import Ids
 from tasks.decoding.annotations import decode_coco_mask
-from tasks.documents import load_json
+from tasks.documents import read_json
 from tasks.errors import DatasetError
 from tasks.evaluation._object_benchmark import ObjectSummary, choose_sequences
 from tasks.evaluation.benchmarks._check import frame_size, require_size
@@ -28,6 +28,7 @@ from tasks.text import plural
 
 THRESHOLDS = tuple(np.linspace(0.5, 0.95, 10).round(2).tolist())
 _RECALLS = np.linspace(0, 1, 101)
+_MAX_ANNOTATION_BYTES = 1 << 30
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,7 +71,7 @@ class YouTubeVis:
         if file is None:
             raise DatasetError(f"no annotations at {' or '.join(place.uri for place in places)}")
         try:
-            document = load_json(file.read_bytes(), file.uri)
+            document = read_json(file, _MAX_ANNOTATION_BYTES)
             videos = {video["file_names"][0].rpartition("/")[0]: video for video in document["videos"]}
             tracks: dict[Any, list[Any]] = {video["id"]: [] for video in document["videos"]}
             for track in document.get("annotations") or ():

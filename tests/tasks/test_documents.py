@@ -1,4 +1,4 @@
-"""A repeated key in YAML or JSON is an error."""
+"""YAML and JSON with a repeated key, or of excessive size or depth, are refused."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ import pytest
 import yaml
 
 from pipelines.runtime import EXPERIMENTS
-from tasks.documents import load_json, load_yaml
+from tasks.documents import load_json, load_yaml, read_json
 from tasks.errors import ConfigError, InputError
 from tasks.experiment import load_experiment
+from tasks.storage import location
+from tasks.watch import find_cameras
 from tests.architecture import ROOT
 
 
@@ -48,3 +50,57 @@ def test_json_may_repeat_a_key_only_in_different_objects() -> None:
     assert load_json('{"a": {"a": 1}, "b": [{"a": 2}]}', "my.json") == {"a": {"a": 1}, "b": [{"a": 2}]}
     with pytest.raises(InputError, match=r"my\.json: one object has the key 'c' 2 times"):
         load_json('{"a": [{"b": 0, "c": 1, "c": 2}]}', "my.json")
+
+
+def nested_aliases(count: int, form: str) -> str:
+    lines = [f"z{n}: &z{n} " + form.replace("*", f"*z{n - 1}") for n in range(1, count)]
+    return "\n".join(["z0: &z0 {a: [0.1, 0.5]}", *lines])
+
+
+EXCESSIVE_YAML = {
+    "nested more than 32 deep": ["cameras: " + "[" * 5000, "- " * 5000, nested_aliases(2000, "[*]")],
+    "aliases expand": [
+        nested_aliases(10, "[*, *, *, *, *, *, *, *, *]"),
+        nested_aliases(10, "{<<: [*, *, *, *, *, *, *, *, *]}"),
+        f"a: &a {'x' * 10_000}\nb: [{'*a, ' * 1000}]",
+        f"a: &a [{'[], ' * 99}]\nb: &b [{'*a, ' * 99}]\nc: [{'*b, ' * 99}]",
+    ],
+    "refers to a value that contains it": ["cameras: &a {b: *a}", "a: &a {<<: *a}"],
+    "characters; expected at most": ["a: " + "1:" * 400_000 + "1"],
+    "no valid": ["a: !!int " + "9" * 5000, "a: !!timestamp x", "a: !!bool x"],
+    "bytes; expected at most": ["#" * 2**21],
+}
+
+
+@pytest.mark.parametrize("message", EXCESSIVE_YAML)
+def test_excessive_yaml_is_refused_in_one_line(message: str) -> None:
+    for text in EXCESSIVE_YAML[message]:
+        with pytest.raises(InputError, match=f"^my.yaml.*{message}.*$"):
+            load_yaml(text, "my.yaml")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [("[" * 100_000, "nested"), ("[" * 33 + "]" * 33, "nested"), ('{"a": ', "not valid"), ("9" * 5000, "not valid")],
+    ids=["deep", "33 levels", "cut", "long number"],
+)
+def test_excessive_json_is_refused_in_one_line(text: str, message: str) -> None:
+    with pytest.raises(InputError, match=f"^my.json.*{message}.*$"):
+        load_json(text, "my.json")
+    assert load_json("[" * 32 + "]" * 32, "my.json")
+
+
+def test_a_huge_file_is_refused_without_reading_it(tmp_path: Path) -> None:
+    with (path := tmp_path / "huge.yaml").open("wb") as file:
+        file.truncate(1 << 40)
+    for read in (lambda: find_cameras([str(path)]), lambda: read_json(location(path))):
+        with pytest.raises(InputError, match=f"has {1 << 40} bytes"):
+            read()
+    with pytest.raises(ConfigError, match=f"has {1 << 40} bytes"):
+        load_experiment("huge", tmp_path)
+
+
+@pytest.mark.parametrize("override", ["a." * 5000 + "b=1", "data=" + "[" * 5000, "data=&a [*a]"], ids=range(3))
+def test_an_excessive_override_gets_a_short_message(override: str) -> None:
+    with pytest.raises(ConfigError, match=r"^--set .{1,400}$"):
+        load_experiment("realtime", EXPERIMENTS, [override])
