@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from fractions import Fraction
 from pathlib import Path
 
@@ -36,10 +36,12 @@ def find_mediamtx() -> str:
 class RtspServer:
     """Serves RTSP over TCP and RTMP on 127.0.0.1, and nothing else. It keeps its ports when it is started again."""
 
-    def __init__(self, folder: Path) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-            self.port = first.getsockname()[1]
-            self.rtmp_port = second.getsockname()[1]
+    def __init__(self, folder: Path, certificate: Path | None = None) -> None:
+        """With a PEM file that also holds the key, it serves TLS too, on ``tls_ports``."""
+        with ExitStack() as stack:
+            listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(4)]
+            self.port, self.rtmp_port, *others = (each.getsockname()[1] for each in listeners)
+        self.tls_ports = dict(zip(("rtsps", "rtmps"), others, strict=True))
         anybody = [{"action": "publish"}, {"action": "read", "path": "~^public"}]
         config = dict.fromkeys(("hls", "webrtc", "srt", "api", "metrics", "pprof", "playback"), False) | {
             "rtspAddress": f"127.0.0.1:{self.port}",
@@ -52,6 +54,10 @@ class RtspServer:
             ],
             "paths": {"all_others": {}},
         }
+        for protocol in ("rtsp", "rtmp") if certificate else ():
+            config[f"{protocol}Encryption"] = "optional"
+            config[f"{protocol}sAddress"] = f"127.0.0.1:{self.tls_ports[f'{protocol}s']}"
+            config[f"{protocol}ServerKey"] = config[f"{protocol}ServerCert"] = str(certificate)
         self._config = folder / "mediamtx.yml"
         self._config.write_text(yaml.safe_dump(config))
 

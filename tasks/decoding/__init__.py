@@ -11,6 +11,7 @@ from tasks.decoding._resampling import resample
 from tasks.decoding._server_handle import prepare_decoder
 from tasks.decoding._session import DecodeSession, confinement
 from tasks.decoding._spans import Span
+from tasks.decoding._tls import may_use_tls, parse_certificates
 
 __all__ = [
     "LIVE_PROTOCOLS",
@@ -25,7 +26,9 @@ __all__ = [
     "Span",
     "VideoInfo",
     "confinement",
+    "may_use_tls",
     "mux_clip",
+    "parse_certificates",
     "prepare_decoder",
     "resample",
 ]

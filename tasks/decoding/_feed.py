@@ -1,6 +1,6 @@
 """The job ``feed`` of the sandboxed process: sampled frames and all packets of a file, a stream, a device or a pipe.
 
-The caller requests one frame at a time. A file waits for that request. A live source does not: a frame without a
+The caller requests one frame at a time. A file and a pipe wait for that request. A camera does not: a frame without a
 request is dropped, and if decoding itself falls behind, packets are skipped up to the next I-frame. Both are counted.
 """
 
@@ -30,6 +30,7 @@ from tasks.decoding._link import Link, opened
 from tasks.decoding._pacing import ClockOffset, Sampler, Timeline
 from tasks.decoding._packets import LIVE_PROTOCOLS, Packet, PacketFormat, pack
 from tasks.decoding._remux import COPIED_CODECS, TICKS, PacketCopier, PacketEncoder
+from tasks.decoding._tls import untrusted
 from tasks.decoding._video import apply_display_matrix
 from tasks.decoding.colours import RgbConverter, assumed_colours
 from tasks.errors import FootageError
@@ -46,7 +47,7 @@ _UNSPECIFIED = 2  # colour matrix, ITU-T H.273
 
 
 def serve_feed(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    """Send frames until the source ends. Raises FootageError; its reason is ``forbidden`` for a refused login."""
+    """Send frames until the source ends. Raises FootageError, as ``forbidden`` for a wrong login or certificate."""
     try:
         if "live" in job:
             _serve_live(job, limits, link)
@@ -62,7 +63,7 @@ def serve_feed(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
 
 def _serve_file(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     demuxer = Demuxer(opened(job, link), job["name"])
-    stream = _video_stream(demuxer.container)
+    stream = _video_stream(demuxer.container, job["stream"])
     rate = demuxer.frame_rate(stream) or limits.assumed_frame_rate
     created = demuxer.container.metadata.get("creation_time", "")[:40]
     duration = demuxer.declared_seconds(stream)
@@ -94,11 +95,10 @@ def _serve_live(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
         seconds = sender.timeline.place(timestamp, None if is_pipe else arrival - previous)
         if not is_pipe:
             sender.clock_offset = clock.update(seconds, arrival)
-        elif sender.clock_offset is None:  # a pipe may deliver faster than real time, so it is anchored only once
+        elif sender.clock_offset is None:  # a pipe may hurry or pause, so only its start is tied to the clock
             sender.clock_offset = arrival - seconds
-        waited = time.monotonic() - max(arrival, sender.clock_offset + seconds)
         previous = arrival
-        sender.add(packet, seconds, is_late=waited > _MAX_DELAY_SECONDS)
+        sender.add(packet, seconds, is_late=not is_pipe and time.monotonic() - arrival > _MAX_DELAY_SECONDS)
     sender.finish()
 
 
@@ -114,18 +114,32 @@ def _connect(job: dict[str, Any], link: Link) -> Any:
     else:
         source = job["address"]
         protocols, demuxers = LIVE_PROTOCOLS[job["address"].partition(":")[0]]
-        options |= {"rtsp_transport": "tcp", "allowed_media_types": "video"}
+        options |= {"rtsp_transport": "tcp", "allowed_media_types": "video", **job["options"]}
         if source.startswith("rtmp") or "flv" in source:  # FLV declares no streams, and audio may come first
             options["analyzeduration"] = "500000"
     options |= {"protocol_whitelist": protocols, "format_whitelist": demuxers}
     try:
-        return av.open(source, container_options=options, metadata_errors="replace")
+        return _open(source, options)
     except av.FFmpegError as error:
         is_unknown = isinstance(error, av.InvalidDataError | av.EOFError) or error.errno in (errno.EINVAL, errno.EIO)
         if not (is_unknown and job.get("address", "").startswith("http")):
             raise
     # Many ESP32 cameras send the multipart boundary after each frame. This demuxer looks only for the JPEG markers.
-    return av.open(source, format="mjpeg", container_options=options, metadata_errors="replace")
+    return _open(source, options, "mjpeg")
+
+
+def _open(source: Any, options: dict[str, str], demuxer: str | None = None) -> Any:
+    """FFmpeg reports an untrusted certificate as an I/O error, and names the cause only in its log."""
+    av.logging.set_level(av.logging.ERROR)
+    try:
+        with av.logging.Capture() as log:
+            return av.open(source, format=demuxer, container_options=options, metadata_errors="replace")
+    except av.FFmpegError as error:
+        if causes := [text for _, part, text in log if part == "tls" and "certificate" in text.lower()]:
+            raise untrusted(causes[0].strip()) from error
+        raise
+    finally:
+        av.logging.set_level(None)
 
 
 def _require_motion(arrivals: Iterator[tuple[Any, float]]) -> Iterator[tuple[Any, float]]:
@@ -142,8 +156,11 @@ def _require_motion(arrivals: Iterator[tuple[Any, float]]) -> Iterator[tuple[Any
     return chain(first, arrivals)
 
 
-def _video_stream(container: Any) -> Any:
-    stream = container.streams.best("video") or next(iter(container.streams.video), None)
+def _video_stream(container: Any, index: int | None = None) -> Any:
+    if index is None:
+        stream = container.streams.best("video") or next(iter(container.streams.video), None)
+    else:
+        stream = next((each for each in container.streams.video if each.index == index), None)
     if stream is None or stream.codec_context is None:
         raise FootageError("no_video_stream", "it has no video stream in a known codec")
     return stream
@@ -192,6 +209,7 @@ class _Sender:
         self._encoder: PacketEncoder | None = None
         self._unsent: list[Packet] = []
         self._needs_keyframe = "live" in job
+        self._can_wait = job.get("live") in (None, "pipe")
         self._is_skipping = False
         self._num_dropped = self._num_damaged = 0
         self._is_requested = False
@@ -245,7 +263,8 @@ class _Sender:
         self._has_decoded = True
         captured = None if self.clock_offset is None else self.clock_offset + seconds
         if not self._is_requested:
-            interval = self._link.next_request(None if captured is None else max(min_wait, captured - time.monotonic()))
+            timeout = None if self._can_wait or captured is None else max(min_wait, captured - time.monotonic())
+            interval = self._link.next_request(timeout)
             self._is_requested = interval is not None
             self._sampler.interval = interval or self._sampler.interval
         if not self._sampler.take(seconds):

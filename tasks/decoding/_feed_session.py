@@ -7,6 +7,7 @@ import math
 import struct
 import time
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
@@ -15,6 +16,8 @@ from numpy.typing import NDArray
 
 from tasks.decoding._packets import Packet, PacketFormat, pack, unpack
 from tasks.decoding._session import DecodeSession
+from tasks.decoding._tls import verified_route
+from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
 
 _STALL_SECONDS = 10.0  # of a camera, while connecting or between packets
@@ -55,19 +58,37 @@ class Feed(DecodeSession):
         limits: Those on duration apply only to a file.
         max_side: Frames are downscaled to this many pixels.
         interval: Seconds between the first frames.
+        certificates: The only ones that a URL's TLS may rest on, as PEM; None stands for the system's authorities.
+        stream: The index of a file's video stream; None is the one that players show.
     """
 
     def __init__(
-        self, source: BinaryIO | str | int, name: str, limits: DecodeLimits, *, max_side: int, interval: float
+        self,
+        source: BinaryIO | str | int,
+        name: str,
+        limits: DecodeLimits,
+        *,
+        max_side: int,
+        interval: float,
+        certificates: str | None = None,
+        stream: int | None = None,
     ) -> None:
-        job = {"do": "feed", "name": name, "max_side": max_side, "interval": interval}
+        self._connecting = ExitStack()
+        self._failures: list[FootageError] = []
+        job = {"do": "feed", "name": name, "max_side": max_side, "interval": interval, "stream": stream}
         endless = replace(limits, max_duration_seconds=_FOREVER, cpu_seconds=_FOREVER, wall_seconds=_FOREVER)
         if isinstance(source, int):
             super().__init__(job | {"live": "pipe"}, replace(endless, stall_seconds=_PIPE_STALL_SECONDS))
             self.send({"pipe": True}, source)
         elif isinstance(source, str):
             job |= {"live": "url" if "://" in source else "device", "address": source}
-            super().__init__(job, replace(endless, stall_seconds=min(limits.stall_seconds, _STALL_SECONDS)))
+            with ExitStack() as stack:
+                if job["live"] == "url":
+                    route = stack.enter_context(verified_route(source, certificates))
+                    job |= {"address": route.address, "options": route.options}
+                    self._failures = route.failures
+                super().__init__(job, replace(endless, stall_seconds=min(limits.stall_seconds, _STALL_SECONDS)))
+                self._connecting = stack.pop_all()
         else:
             super().__init__(job, limits, source)
         self._is_requested = False
@@ -77,9 +98,17 @@ class Feed(DecodeSession):
         self.last_packets: list[Packet] = []
         """After the last frame, the packets that followed it."""
 
+    def __exit__(self, *exception: object) -> None:
+        with self._connecting:
+            super().__exit__(*exception)
+
     def open(self) -> tuple[float | None, str]:
         """Wait until the source is open. Returns the duration in seconds and the creation time that a file declares."""
-        message = self.answer()
+        try:
+            with self._connecting:
+                message = self.answer()
+        except FootageError as error:
+            raise next(iter(self._failures), error) from None
         try:
             return message.get("duration") and _finite(message["duration"]), str(message.get("created", ""))
         except (TypeError, ValueError) as error:

@@ -10,7 +10,7 @@ LIVE_PROTOCOLS = {
     "rtsp": ("tcp", "rtsp"),
     "rtsps": ("tcp,tls", "rtsp"),
     "rtmp": ("rtmp,tcp", "flv"),
-    "rtmps": ("rtmps,tcp,tls", "flv"),
+    "rtmps": ("rtmp,tcp", "flv"),  # always through the tunnel of _tls.py
     "http": ("http,https,tcp,tls", "mpjpeg,mjpeg,mpegts,flv"),
     "https": ("https,tcp,tls", "mpjpeg,mjpeg,mpegts,flv"),
 }

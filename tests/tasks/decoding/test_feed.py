@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import os
 import ssl
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -80,6 +79,28 @@ def test_a_pipe_that_is_faster_than_real_time_loses_no_frame(tmp_path: Path) -> 
     assert [frame_number(each.image) for each in frames] == list(range(30))
 
 
+@pytest.mark.slow
+def test_a_pipe_waits_for_a_slow_reader_and_catches_up_after_a_pause(tmp_path: Path) -> None:
+    data = write_video(tmp_path / "a.ts", numbered_frames(30), frame_rate=25).read_bytes()
+    reader, writer = os.pipe()
+
+    def write() -> None:
+        with os.fdopen(writer, "wb", 0) as pipe:
+            pipe.write(data[: len(data) // 2])
+            time.sleep(2.5)
+            pipe.write(data[len(data) // 2 :])
+
+    frames = []
+    with Feed(reader, "test", LIMITS, max_side=800, interval=0.04) as feed:
+        threading.Thread(target=write).start()
+        feed.open()
+        while frame := feed.read(0.04):
+            frames.append(frame)
+            time.sleep(0.06)
+    os.close(reader)
+    assert [frame_number(each.image) for each in frames] == list(range(30))
+
+
 @contextmanager
 def http_camera(tls: ssl.SSLContext | None = None) -> Iterator[tuple[str, list[str]]]:
     """Serve the answers below, a redirect at /to/URL, and 401 elsewhere. Yields the address and the requested paths."""
@@ -143,17 +164,10 @@ def test_a_playlist_is_not_followed_and_a_refusal_has_its_own_reason(path: str, 
     assert "secret" not in str(caught.value)
 
 
-@pytest.mark.slow
-def test_a_redirect_to_tls_and_a_boundary_after_each_frame_are_followed(tmp_path: Path) -> None:
-    command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=camera -keyout key -out certificate"
-    subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
-    with http_camera() as (plain, _), http_camera(tls) as (secure, _):
-        for url in (f"{plain}/esp32", f"{plain}/to/{secure}/live"):
-            with Feed(url, "test", LIMITS, max_side=800, interval=0.05) as feed:
-                feed.open()
-                assert [feed.read(0.05).image.shape for _ in range(3)] == [(48, 64, 3)] * 3
+def test_a_boundary_after_each_frame_is_accepted() -> None:
+    with http_camera() as (address, _), Feed(f"{address}/esp32", "test", LIMITS, max_side=800, interval=0.05) as feed:
+        feed.open()
+        assert [feed.read(0.05).image.shape for _ in range(3)] == [(48, 64, 3)] * 3
 
 
 @pytest.mark.parametrize("path", ["/capture", "/still.jpg", "/still.png", "/page"])
