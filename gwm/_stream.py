@@ -53,7 +53,7 @@ class Stream:
 
     def __init__(self, _segmenter: LiveSegmenter) -> None:
         self._segmenter = _segmenter
-        self._has_warned = False
+        self._has_warned = self._has_warned_of_scene = False
 
     @property
     def is_camera_moving(self) -> bool:
@@ -64,6 +64,7 @@ class Stream:
         """Return the objects in the next frame, without delay. The first frame has none.
 
         The first time that the background model cannot follow a moving camera, a warning goes to the logger ``gwm``.
+        So does the first scene on which a trained detector has not been shown to work; the bundled model then runs.
 
         Args:
             frame: One RGB frame, in any form that `segment` takes, of the size of the first. It is not kept.
@@ -74,6 +75,7 @@ class Stream:
             InputError: If the frame or the timestamp is invalid. The stream then continues as if it had not got them.
         """
         from gwm._arguments import as_numbers
+        from model.video.field_monitor import UNKNOWN_SCENE
 
         found = self._segmenter.update(frame, as_numbers(timestamp=timestamp).get("timestamp"))
         index = self._segmenter.num_frames - 1
@@ -84,4 +86,7 @@ class Stream:
                 "unreliable; for recordings of such a camera, the default pipeline is the better choice",
                 index,
             )
+        if self._segmenter.is_scene_unknown and not self._has_warned_of_scene:
+            self._has_warned_of_scene = True
+            logger.warning("frame %d: %s", index, UNKNOWN_SCENE)
         return Prediction(index=index, **found._asdict())

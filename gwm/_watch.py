@@ -20,9 +20,10 @@ def watch(
     out: str | Path | None = None,
     model: str | Path | None = None,
     starts: bool = False,
-    keep: str = "10GB",
+    keep: str | None = None,
     record: bool = False,
     record_minutes: float | None = None,
+    certificate: str | Path | None = None,
 ) -> Generator[Event, None, None]:
     """Watch fixed cameras or scan their recordings, and yield the same events as the command ``gwm watch``.
 
@@ -38,19 +39,24 @@ def watch(
         source: One or more of: a camera's URL, a YAML file of cameras with their zones and lines, a device such as
             ``/dev/video0``, ``-`` for stdin, a video, a folder of videos, or a glob.
         out: Local folder for ``events.jsonl``, thumbnails and clips. With None nothing is stored.
-        model: A model of the preset ``realtime`` or ``detector``; None is the bundled one. An alias such as
-            ``models:/gwm@champion`` is followed through promotions and rollbacks.
+        model: A trained detector or a real-time model; None is the bundled one, which also takes over in scenes on
+            which a detector has not been shown to work. ``models:/gwm@champion`` follows the version of ``gwm`` that
+            is best on streams, through promotions and rollbacks.
         starts: Also yield each event as soon as its object is confirmed, with an ``end`` of None.
-        keep: Disk space for ``out``; the oldest clips are deleted first.
+        keep: Disk space for clips; the oldest are deleted first, and events never. With None, the clips of live
+            cameras get 10 GB, and those of recordings all stay.
         record: Save training samples to ``GWM_FOOTAGE``.
         record_minutes: Minutes of such samples per camera and day; None means 10.
+        certificate: A PEM file with the TLS certificate of the camera at a URL, or of its authority. With None, one of
+            the system's authorities must have issued it.
 
     Returns:
         An iterator over the events, each when it has ended.
 
     Raises:
         InputError: If an argument or the YAML file is invalid, or a path holds no video.
-        FootageError: While iterating, if every camera refuses its password or no recording can be decoded.
+        FootageError: While iterating, if every camera refuses its password or has an untrusted certificate, or no
+            recording can be decoded.
         GwmError: While iterating, if ``out`` is not writable or in use, or the model cannot be loaded.
     """
     from gwm import _arguments as check
@@ -60,7 +66,7 @@ def watch(
     expected = "a URL, a path, or a list of them"
     sources = source if isinstance(source, list | tuple) else [source]
     check.require(bool(sources), "source", source, expected)
-    check.require(isinstance(keep, str), "keep", keep, 'a size such as "10GB"')
+    check.require(isinstance(keep, str | None), "keep", keep, 'a size such as "10GB"')
     flags = check.as_flags(starts=starts, record=record)
     settings = Settings()
     options = WatchOptions.parse(
@@ -71,7 +77,11 @@ def watch(
         record=flags["record"],
         **check.as_numbers(record_minutes=record_minutes),
     )
-    cameras = find_cameras([check.as_path("source", each, expected) for each in sources], out=options.out)
+    cameras = find_cameras(
+        [check.as_path("source", each, expected) for each in sources],
+        out=options.out,
+        certificate=None if certificate is None else check.as_path("certificate", certificate, "a PEM file"),
+    )
     logger = logging.getLogger("gwm")
     announce = logger.info if logger.isEnabledFor(logging.INFO) else None
     return _events(Watcher(cameras, options, settings, logger, announce), starts=flags["starts"])

@@ -3,6 +3,7 @@
 cameras:
   gate:
     source: rtsp://viewer:${GATE_PASSWORD}@gate.local:554/stream2
+    # certificate: gate.pem # for rtsps or https, if the camera has a self-signed one
     zones:
       driveway: [[0.3, 0.4], [0.7, 0.4], [0.9, 1], [0.1, 1]]
     lines:

@@ -31,11 +31,23 @@ def watch(
     out: Annotated[str, typer.Option(help="Local folder for events.jsonl and the clips.")] = "watch",
     model: Annotated[
         str | None,
-        typer.Option(help="A realtime model. An alias such as models:/gwm@champion is followed without a restart."),
+        typer.Option(
+            help="A trained detector or a real-time model. models:/gwm@champion follows the version that is best on "
+            "streams, without a restart."
+        ),
     ] = None,
     record: Annotated[bool, typer.Option("--record", help="Save training samples to GWM_FOOTAGE.")] = False,
     record_minutes: Annotated[float, typer.Option(help="With --record: minutes per camera and day.")] = 10.0,
-    keep: Annotated[str, typer.Option(help="Disk space for --out; the oldest clips are deleted first.")] = "10GB",
+    keep: Annotated[
+        str | None,
+        typer.Option(
+            help="Disk space for clips; the oldest are deleted first, and events never. By default, live cameras get "
+            "10GB, and all clips of recordings stay."
+        ),
+    ] = None,
+    certificate: Annotated[
+        str | None, typer.Option(help="PEM file with the TLS certificate of the camera at a URL, or of its authority.")
+    ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print each event as JSON when it starts and ends.")] = False,
     port: Annotated[int, typer.Option(min=0, max=65535, help="Local port of the page; 0 picks a free one.")] = 0,
     browser: Annotated[bool, typer.Option("--browser", help="Open the page in a browser.")] = False,
@@ -47,6 +59,7 @@ def watch(
     """
     import webbrowser
 
+    from pipelines.loopback import single_use_address
     from pipelines.runtime import load_settings
     from pipelines.watch import watch_page
     from tasks.compute import use_threads
@@ -58,7 +71,7 @@ def watch(
     )
     if not sources and not (options.out and (options.out / "events.jsonl").exists()):
         raise InputError(f"no source, and no events in {out}: expected a camera's URL, a YAML file or recordings")
-    cameras = find_cameras(sources or (), out=options.out)
+    cameras = find_cameras(sources or (), out=options.out, certificate=certificate)
     is_scan = bool(cameras) and all(camera.recordings for camera in cameras)
     use_threads(1)
     num_events = 0
@@ -70,7 +83,7 @@ def watch(
         what = f"{'scanning' if is_scan else 'watching'} {plural(len(cameras), 'camera')}" if cameras else out
         typer.echo(f"{what}: {address}\npress Ctrl-C to stop", err=True)
         if browser:
-            webbrowser.open(address)
+            webbrowser.open(single_use_address(address))
         for event in watcher.events():
             num_events += event.end is not None
             if as_json or event.end is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -11,6 +12,9 @@ from numpy.typing import NDArray
 from model.masks import paint_regions, upsample_regions
 from model.video import Realtime, Stream, VideoPredictor
 from model.video._internal import Detection, DetectorStream, detector_of
+from model.video.field_monitor import FieldMonitor
+from model.video.foreground import ForegroundDetection
+from model.video.stream import StreamConfig
 from tasks.errors import InputError
 from tasks.footage.arrays import check_frame_rate, rgb_frame
 from tasks.settings import Settings
@@ -30,6 +34,8 @@ class LiveObjects(NamedTuple):
 class LiveSegmenter:
     """Validates frames and timestamps, passes them to a ``Stream``, and scales its objects to the frame.
 
+    In a scene for which a detector must not be used, the bundled real-time model takes its place.
+
     Raises:
         InputError: if the predictor cannot stream, or the frame rate is out of range.
     """
@@ -42,19 +48,34 @@ class LiveSegmenter:
                 'from_pretrained("realtime"), a model that was fine-tuned from that one, or a detector, without sam2'
             )
         check_frame_rate(frame_rate)
-        networks = predictor.networks
-        min_area = config.track_filter.min_area(math.inf if isinstance(config.pipeline, Detection) else 1.0)
-        self._stream: Stream | DetectorStream
-        if isinstance(config.pipeline, Detection):
-            self._stream = DetectorStream(detector_of(networks), frame_rate, config.pipeline.max_pixels, min_area)
-        else:
-            self._stream = config.pipeline.open_stream(networks, frame_rate, min_area)
+        self._config = config
+        self._networks = predictor.networks
+        self._frame_rate = frame_rate
+        self._monitor = None
+        if isinstance(config.pipeline, Detection) and config.pipeline.fallback:
+            self._monitor = FieldMonitor(detector_of(self._networks), self._networks)
+        self.is_scene_unknown = False
+        self._stream = self._open_stream()
+        self._id_offset = self._highest_id = 0
         self._limits = Settings().decode
         self._size: tuple[int, ...] | None = None
         self._timestamp: float | None = None
         self.num_frames = 0
         self.is_camera_moving = False
         self.is_unreliable = False
+
+    def _open_stream(self) -> Stream | DetectorStream:
+        pipeline = self._config.pipeline
+        networks = self._networks
+        min_area = self._config.track_filter.min_area
+        if isinstance(pipeline, Realtime):
+            return pipeline.open_stream(networks, self._frame_rate, min_area(1.0))
+        assert isinstance(pipeline, Detection)
+        if self.is_scene_unknown:
+            detection = ForegroundDetection(max_pixels=pipeline.max_pixels or ForegroundDetection.max_pixels)
+            bundled = Realtime(stream=StreamConfig(detection=detection))
+            return bundled.open_stream(replace(networks, faint=networks.foreground), self._frame_rate, min_area(1.0))
+        return DetectorStream(detector_of(networks), self._frame_rate, pipeline.max_pixels, min_area(math.inf))
 
     def update(self, frame: Any, timestamp: float | None) -> LiveObjects:
         """Segment the next frame. If it is refused with InputError, the state is unchanged."""
@@ -70,7 +91,12 @@ class LiveSegmenter:
         seconds = None if timestamp is None or last is None else timestamp - last
         if timestamp is not None and not (math.isfinite(timestamp) and (seconds is None or seconds > 0)):
             raise InputError(f"timestamp={timestamp} after {last}: expected increasing seconds, as of time.monotonic()")
+        if self._monitor and self._monitor.update(image, seconds or 1 / self._frame_rate) == self.is_scene_unknown:
+            self.is_scene_unknown = not self.is_scene_unknown
+            self._stream = self._open_stream()
+            self._id_offset = self._highest_id
         found = self._stream.update(image, seconds)
+        self._highest_id = max(self._highest_id, self._id_offset + max(found.objects, default=0))
         self._size = size
         self._timestamp = timestamp
         self.is_camera_moving = found.is_camera_moving
@@ -78,7 +104,7 @@ class LiveSegmenter:
         self.num_frames += 1
         scaled = upsample_regions(found.objects, found.probability, size)
         ids = np.zeros(size, np.int32)
-        own = {(number - 1) % _MAX_ID + 1: number for number in scaled}
+        own = {(self._id_offset + number - 1) % _MAX_ID + 1: number for number in scaled}
         return LiveObjects(
             mask=paint_regions({shown: scaled[number] for shown, number in own.items()}, ids),
             ids=ids,

@@ -14,13 +14,14 @@ import numpy as np
 
 from model.masks import Image, Region, components
 from model.video._internal import DetectorStream
+from model.video.field_monitor import UNKNOWN_SCENE
 from model.video.foreground import ForegroundDetection
 from model.video.stream import Stream, StreamConfig, StreamFrame
 from tasks.decoding import FeedFrame, Packet, PacketFormat, mux_clip
 from tasks.errors import GwmError
 from tasks.limits import DecodeLimits
 from tasks.watch._clips import PacketBuffer, preview, thumbnail
-from tasks.watch._models import WatchModel
+from tasks.watch._models import WatchModel, bundled_model
 from tasks.watch._policies import SAMPLE_SECONDS, sample_path
 from tasks.watch._records import EventReport, Report, SampleReport
 from tasks.watch._regions import Regions
@@ -69,8 +70,8 @@ class _OpenEvent:
 
 def _open_stream(camera: Camera, model: WatchModel) -> Stream | DetectorStream:
     max_pixels = camera.settings.max_pixels or model.max_pixels or ForegroundDetection.max_pixels
-    if model._detector:
-        return DetectorStream(model._detector, camera.settings.fps, max_pixels)
+    if model.detector:
+        return DetectorStream(model.detector, camera.settings.fps, max_pixels)
     config = StreamConfig(detection=ForegroundDetection(max_pixels=max_pixels))
     fps = camera.settings.fps
     return Stream(model.network, fps, config, instances=model.instances, following=model.following, faint=model.faint)
@@ -81,7 +82,11 @@ class Analysis:
 
     def __init__(self, camera: Camera, model: WatchModel, outputs: Outputs, report: Callable[[Report], None]) -> None:
         self._camera = camera
-        self._model = model
+        self.model = model
+        """The one in use: the ordered one, or the bundled one in a scene for which that must not be used."""
+        self._ordered = model
+        self._refused: WatchModel | None = None
+        self._monitor = model.field_monitor()
         self._outputs = outputs
         self._report = report
         self._stream = _open_stream(camera, model)
@@ -109,11 +114,10 @@ class Analysis:
 
     def update(self, frame: FeedFrame, moment: Moment, model: WatchModel, regions: Regions) -> StreamFrame:
         """Analyse a frame. The model and the regions may differ from those of the previous frame."""
-        if model is not self._model:
-            self._switch_to(model)
         if self._seconds is None:
             self._began = self._last_object = self._last_event = moment.seconds
         step = None if self._seconds is None else max(1e-3, moment.seconds - self._seconds)
+        self._choose_model(model, frame.image, step or 0.0)
         self._seconds = moment.seconds
         self._format = frame.format
         self.add_packets(frame.packets, moment.seconds - frame.seconds)
@@ -160,14 +164,25 @@ class Analysis:
             while self._jobs:
                 self._jobs.popleft().result()
 
+    def _choose_model(self, ordered: WatchModel, image: Image, seconds: float) -> None:
+        if ordered is not self._ordered:
+            self._ordered = ordered
+            self._monitor = ordered.field_monitor()
+        is_known = self._monitor is None or self._monitor.update(image, seconds)
+        if not is_known and self._refused is not ordered:
+            self._refused = ordered
+            self._report(f"{self._camera.name}, with {ordered.name}: {UNKNOWN_SCENE}")
+        if (model := ordered if is_known else bundled_model()) is not self.model:
+            self._switch_to(model)
+
     def _switch_to(self, model: WatchModel) -> None:
         """Change the weights. A detector has a plate and tracks of its own, so the open events then end."""
-        self._model = model
-        if isinstance(self._stream, Stream) and not model._detector:
+        if isinstance(self._stream, Stream) and not model.detector:
             self._stream.switch_to(model.network, model.instances, model.faint)
         else:
             self._end_events()
             self._stream = _open_stream(self._camera, model)
+        self.model = model
 
     def _end_events(self) -> None:
         self._advance_events(self._detector.end(list(self._detector.tracks)), float("inf"))
@@ -194,7 +209,7 @@ class Analysis:
 
     def _event_report(self, event: _OpenEvent) -> EventReport:
         picture = thumbnail(*self._best[event.track.number]) if self._outputs.has_media else None
-        record = event.track.event(self._camera.name, self._model.name, has_ended=event.has_ended)
+        record = event.track.event(self._camera.name, self.model.name, has_ended=event.has_ended)
         return EventReport(record, picture, None, event.is_partial)
 
     def _attach_clip(self, event: _OpenEvent, cut: _Cut) -> None:

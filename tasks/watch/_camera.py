@@ -33,6 +33,7 @@ logger = logging.getLogger(__name__)
 
 _FRAME_SIDE = 800  # twice the usual working resolution, for previews and thumbnails
 _STATUS_SECONDS = 0.18
+_STATUS_CLOCK_SECONDS = 1.0  # of a pipe that is faster than real time; a longer step would count as a gap
 _UNWATCHED_PREVIEW_SECONDS = 60.0
 _STABLE_SECONDS = 30.0  # a connection that lasted this long resets the backoff
 _OVERLAP = "some files cover the same time; if they are from several cameras, give each its own source in a YAML file"
@@ -64,7 +65,7 @@ class CameraRunner:
         self._analysis: Analysis | None = None
         self._last_image: Image | None = None
         self._scanned: list[FileReport] = []  # read to their end, but the analysis may still hold events of theirs
-        self._reported = self._previewed = -math.inf
+        self._reported = self._reported_clock = self._previewed = -math.inf
         self._period = 0.0
         self._analysed = time.monotonic()
 
@@ -134,8 +135,8 @@ class CameraRunner:
         """Scan a file from the time ``shift`` on. Returns its end on the camera's timeline, and its span."""
         with ExitStack() as stack:
             file = stack.enter_context(item.open(self._outputs.limits))
-            content = fingerprint(file)
-            feed = stack.enter_context(self._open(file, base_name(item.uri)))
+            content = fingerprint(file, item.stream)
+            feed = stack.enter_context(self._open(file, base_name(item.uri), item.stream))
             duration, created = feed.open()
             span = recording_span(
                 item.facts, created=created, modified=item.modified(), duration=duration or 0.0, previous=previous
@@ -165,10 +166,18 @@ class CameraRunner:
         return shift + feed.duration_seconds, span._replace(end=span.start + feed.duration_seconds)
 
     @contextmanager
-    def _open(self, source: BinaryIO | str | int, name: str) -> Iterator[Feed]:
+    def _open(self, source: BinaryIO | str | int, name: str, stream: int | None = None) -> Iterator[Feed]:
         settings = self.camera.settings
         side = max(_FRAME_SIDE, round(math.sqrt(2 * (settings.max_pixels or self.model.max_pixels or 0))))
-        with Feed(source, name, self._outputs.limits, max_side=side, interval=1 / settings.fps) as feed:
+        with Feed(
+            source,
+            name,
+            self._outputs.limits,
+            max_side=side,
+            interval=1 / settings.fps,
+            certificates=self.camera.certificates,
+            stream=stream,
+        ) as feed:
             self._feed = feed
             if self._stopped.is_set():
                 feed.interrupt()
@@ -184,8 +193,7 @@ class CameraRunner:
                 feed.request(analysis.interval)
             moment = moment_of(frame)
             old = self._status
-            model = self.model
-            found = analysis.update(frame, moment, model, self.orders.regions[self.camera.name])
+            found = analysis.update(frame, moment, self.model, self.orders.regions[self.camera.name])
             now = time.monotonic()
             self._period += (now - self._analysed - self._period) / 8 if old.state == state else -self._period
             self._analysed = now
@@ -199,12 +207,14 @@ class CameraRunner:
                 "num_dropped": old.num_dropped + frame.num_dropped,
                 "num_damaged": old.num_damaged + frame.num_damaged,
                 "is_camera_moving": found.is_camera_moving,
-                "model": model.name,
+                "model": analysis.model.name,
             }
             self._status = replace(old, **changes)
-            if old.state != state or now - self._reported >= _STATUS_SECONDS:
+            has_hurried = state == "live" and moment.clock - self._reported_clock >= _STATUS_CLOCK_SECONDS
+            if old.state != state or has_hurried or now - self._reported >= _STATUS_SECONDS:
                 is_due = self.orders.wants_previews or now - self._previewed > _UNWATCHED_PREVIEW_SECONDS
                 self._reported = now
+                self._reported_clock = moment.clock
                 self._previewed = now if is_due else self._previewed
                 self._report(StatusReport(self._status, analysis.preview(frame, found) if is_due else None))
             self._last_image = frame.image

@@ -13,15 +13,13 @@ from tasks.errors import InputError, NewerReleaseError
 from tasks.storage import TEMPORARY_SUFFIX
 from tasks.watch._records import FORMAT
 
-_MAX_UNWRITTEN = 50_000  # about 100 MB of events
 
-
-def parse_record(line: bytes, name: str) -> dict[str, Any]:
+def parse_record(line: bytes | str, name: str) -> dict[str, Any]:
     """Return a stored record. Raises InputError if it is none, and NewerReleaseError for a later format."""
     try:
         record = json.loads(line)
         is_newer = record["format"] > FORMAT
-    except (ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError, TypeError, RecursionError) as error:
         raise InputError(f"{name} is not a record of gwm watch: remove it, or choose another --out") from error
     if is_newer:
         raise NewerReleaseError(
@@ -36,7 +34,7 @@ class Journal:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.num_bytes = 0
-        self._unwritten: deque[bytes] = deque(maxlen=_MAX_UNWRITTEN)
+        self._unwritten: deque[bytes] = deque()
         path.touch()
 
     def load(self) -> Iterator[tuple[int, dict[str, Any]]]:
@@ -86,23 +84,20 @@ class Journal:
         with self.path.open("rb") as file:
             yield from (json.loads(line) for line in file if line.strip())
 
-    def rewrite(self, *, start: int = 0, changes: Mapping[str, str | None] | None = None) -> list[dict[str, Any]]:
-        """Atomically drop the records before the offset ``start``, and replace or remove others by their id.
+    def rewrite(self, changes: Mapping[str, str | None]) -> list[dict[str, Any]]:
+        """Atomically replace or remove records by their id.
 
         Returns the records that ``changes`` applied to. New lines go to the end.
         """
         changed = []
-        changes = changes or {}
         temporary = self.path.with_name(f".{self.path.name}{TEMPORARY_SUFFIX}")
         try:
             with self.path.open("rb") as old, temporary.open("wb") as new:
-                offset = 0
                 for line in old:
-                    if changes and line.strip() and (record := json.loads(line))["id"] in changes:
+                    if line.strip() and (record := json.loads(line))["id"] in changes:
                         changed.append(record)
-                    elif offset >= start and line.strip():
+                    elif line.strip():
                         new.write(line)
-                    offset += len(line)
                 new.writelines(f"{each}\n".encode() for each in changes.values() if each)
                 new.flush()
                 os.fsync(new.fileno())

@@ -10,6 +10,9 @@ from typing import NamedTuple
 from urllib.parse import unquote
 from zoneinfo import ZoneInfo
 
+from tasks.credentials import conceal_credentials, reveal
+from tasks.footage._internal import whole_uri
+
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _OFFSET = r"(?:0\d|1[0-4])[:_-]?(?:00|30|45)"
 _FIELDS = {
@@ -128,7 +131,10 @@ def parse_zone(text: str) -> tzinfo:
 
 def read_path(uri: str, layouts: tuple[Layout, ...] = LAYOUTS, zone: tzinfo | None = None) -> PathFacts:
     """Return what the path of a recording states. ``zone`` applies to times that do not state their own."""
-    path = re.sub(r"\.\w+$", "", unquote(uri.partition("?")[0]) if uri.startswith("http") else uri)
+    uri = whole_uri(uri)
+    if uri.startswith("http"):  # its folders may state the time
+        uri = unquote(conceal_credentials(reveal(uri)).partition("?")[0])
+    path = re.sub(r"\.\w+$", "", uri)
     for layout in layouts:
         for found in sorted(layout.pattern.finditer(path), key=lambda each: path.count("/", each.end())):
             fields = {name: value for name, value in found.groupdict().items() if value}

@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import re
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cache, partial
 
 from model.methods import Student
 from model.methods._internal import Detector
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
-from tasks.errors import GwmError, InputError
+from model.video import Networks
+from model.video.field_monitor import FieldMonitor
+from tasks.errors import GwmError, InputError, WeightsError
 from tasks.prediction import bundled_foreground, bundled_instances, instances_of
-from tasks.registry import camera_model_name, find_alias, load_model, read_experiment, resolve_model
+from tasks.registry import CHAMPION, find_alias, is_no_model, load_model, resolve_model
+from tasks.registry.cameras import find_camera_model
 from tasks.settings import Settings
-from tasks.storage import location
-from tasks.weights import FOLLOWING_NETWORK
+from tasks.weights import FOLLOWING_NETWORK, GWM_MODEL, THINGS_FEATURES, fetch_weights
 
 BUNDLED = "realtime"
 _ALIAS = re.compile(r"models:/([^/@']+)@([^/@]+)")
+_loading_features = threading.Lock()
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -31,17 +36,45 @@ class WatchModel:
     following: ForegroundNetwork = field(default_factory=lambda: bundled_foreground("cpu", FOLLOWING_NETWORK))
     faint: ForegroundNetwork | None = None
     max_pixels: int | None = None
-    _detector: Detector | None = None
+    detector: Detector | None = None
     """A trained detector, which runs in place of all the other networks."""
+
+    def field_monitor(self) -> FieldMonitor | None:
+        """Return a new monitor for one camera; None if the model suits every scene."""
+        if self.detector is None:
+            return None
+        return FieldMonitor(self.detector, Networks(segmenter=self.detector, default=_feature_networks))
+
+
+def _feature_networks() -> Networks | None:
+    """Return DINOv2 with the bundled head, or None without its weights. All cameras of a process share one attempt."""
+    with _loading_features:
+        return _load_features() if Settings().features == "auto" else None
+
+
+@cache
+def _load_features() -> Networks | None:
+    try:
+        fetch_weights(THINGS_FEATURES)
+    except WeightsError:
+        return None
+    head = load_model(str(GWM_MODEL)).method
+    return Networks(segmenter=head, bundled_cue=lambda: head)
+
+
+@cache
+def bundled_model() -> WatchModel:
+    """Return the bundled real-time model."""
+    return WatchModel(name=BUNDLED, network=bundled_foreground(), faint=bundled_foreground())
 
 
 def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
     """Load a model; None is the bundled one. Raises InputError if it cannot run on a stream."""
     if reference is None or reference == BUNDLED:
-        return WatchModel(name=BUNDLED, network=bundled_foreground(), faint=bundled_foreground())
+        return bundled_model()
     method = load_model(str(resolve_model(reference, settings))).method
     if isinstance(method, Detector):
-        return WatchModel(name=reference, network=method.network, max_pixels=int(method.max_pixels), _detector=method)
+        return WatchModel(name=reference, network=method.network, max_pixels=int(method.max_pixels), detector=method)
     if not isinstance(method, Student):
         raise InputError(
             f"{reference} cannot run on a live stream: expected a model that this release has trained with "
@@ -73,22 +106,14 @@ class ModelFollower:
         return self._alias is not None
 
     def check(self) -> None:
-        """Switch to the version that has the alias now. A problem is reported once, and the model stays."""
-        assert self._alias is not None
+        """Switch to the version that the cameras should run now. A problem is reported once, and the model stays."""
         problem = wanted = ""
         try:
-            name, alias = self._alias.groups()
-            version = find_alias(self._settings, name=name, alias=alias)
-            if version is not None and (
-                cameras := find_alias(self._settings, name=camera_model_name(name), alias=alias)
-            ):
-                own = read_experiment(location(resolve_model(version.reference, self._settings)))
-                version = version if own.method.is_causal or own.method.predictor == "objects" else cameras
-            if version is None:
-                problem = f"there is no {self._alias[0]} yet"
-            elif (wanted := version.reference) not in (self.model.name, self._unusable):
+            wanted, problem = self._wanted()
+            if wanted not in (self.model.name, self._unusable):
                 self.model = load_watch_model(wanted, self._settings)
-                self._warn(f"now using {wanted}")
+                if not problem:
+                    self._warn(f"now using {wanted}")
         except InputError as error:
             problem = str(error)
             self._unusable = wanted
@@ -97,3 +122,18 @@ class ModelFollower:
         if problem and problem != self._problem:
             self._warn(f"{problem}; continuing with the model {self.model.name}")
         self._problem = problem
+
+    def _wanted(self) -> tuple[str, str]:
+        """Return the reference of the model to run, and the reason if the alias does not provide one."""
+        assert self._alias is not None
+        name, alias = self._alias.groups()
+        settings = self._settings
+        find = partial(find_alias, settings, name=name, alias=alias)
+        if version := find_camera_model(settings, name) if alias == CHAMPION else find():
+            return BUNDLED if is_no_model(settings, version) else version.reference, ""
+        if alias == CHAMPION and (champion := find()):
+            return BUNDLED, (
+                f"the champion {champion.reference} has not been shown to help on a stream: run gwm retrain, which "
+                f"compares new models on streams, or name a detector's version, as in --model models:/{name}/1"
+            )
+        return self.model.name, f"there is no {self._alias[0]} yet"

@@ -11,6 +11,7 @@ from tasks.watch._tracks import EventRules
 
 _REPEAT_SECONDS = 3600.0
 _LOAD_WINDOW_SECONDS = 10.0
+_MAX_DELAY_SECONDS = 60.0
 _OVERLOAD = 0.1  # fraction of frames dropped; a few are dropped whenever a long clip is cut
 
 
@@ -61,6 +62,9 @@ class Notices:
             if self._outages.pop(camera, None):
                 self.say(f"{camera}: connected")
             self._check_load(status, now)
+            if (status.delay_seconds or 0.0) > _MAX_DELAY_SECONDS:  # only a pipe waits for the analysis
+                text = "the analysis is over a minute behind the stream; unless that has paused, choose a lower fps"
+                self.say_hourly(f"{camera}: {text}")
         if status.is_camera_moving:
             self.say_hourly(
                 f"{camera}: the camera moves: zones and lines do not follow it, and near scenery can cause false events"

@@ -19,14 +19,14 @@ class WatchOptions:
     Attributes:
         out: An absolute local folder; with None, nothing is stored.
         model: A model reference; an alias is followed. None is the bundled model.
-        keep_bytes: The most that the events and their clips may take.
+        keep_bytes: The most that the clips may take; None limits only those of live cameras, to 10 GB.
         footage: Where training samples go; None records none.
         record_minutes: Of such samples, per camera and day.
     """
 
     out: Path | None = None
     model: str | None = None
-    keep_bytes: int = 10**10
+    keep_bytes: int | None = None
     footage: Location | None = None
     record_minutes: float = 10.0
 
@@ -41,7 +41,7 @@ class WatchOptions:
         *,
         out: str | None,
         model: str | None,
-        keep: str,
+        keep: str | None,
         record: bool,
         record_minutes: float = 10.0,
     ) -> WatchOptions:
@@ -49,7 +49,7 @@ class WatchOptions:
         return cls(
             out=None if out is None else location(out).local_path,
             model=model or None,
-            keep_bytes=parse_size(keep),
+            keep_bytes=None if keep is None else parse_size(keep),
             footage=location(os.environ.get("GWM_FOOTAGE") or settings.home_path / "footage") if record else None,
             record_minutes=record_minutes,
         )

@@ -13,7 +13,8 @@ from itertools import pairwise
 from typing import BinaryIO, NamedTuple
 
 from tasks.errors import GwmError
-from tasks.footage import base_name, natural_key, open_footage, seekable
+from tasks.footage import FootageItem, base_name, natural_key, open_footage, seekable
+from tasks.footage._internal import further_streams, stream_uri, whole_uri
 from tasks.limits import DecodeLimits
 from tasks.storage import location
 from tasks.watch._layouts import PathFacts
@@ -31,6 +32,18 @@ class Recording(NamedTuple):
     facts: PathFacts
     within: str | None = None
 
+    @property
+    def stream(self) -> int | None:
+        """The index of its video stream in the file; None is the one that players show."""
+        return None if self.uri == whole_uri(self.uri) else int(self.uri.rpartition("=")[2])
+
+    def further_streams(self, limits: DecodeLimits) -> list[Recording]:
+        """Return a recording for each other video stream of the file, such as that of a dashcam's rear camera."""
+        item = FootageItem(uri=self.uri, kind="video", clip=base_name(self.uri), within=self.within)
+        with suppress(GwmError):  # the scan reports it
+            return [self._replace(uri=stream_uri(self.uri, index)) for index in further_streams(item, limits)]
+        return []
+
     @contextmanager
     def open(self, limits: DecodeLimits) -> Iterator[BinaryIO]:
         """Yield the seekable file. Raises FootageError."""
@@ -40,13 +53,13 @@ class Recording(NamedTuple):
     def identify(self, limits: DecodeLimits) -> str | None:
         """Return the fingerprint; None if the file cannot be read."""
         with suppress(GwmError, OSError), self.open(limits) as file:
-            return fingerprint(file)
+            return fingerprint(file, self.stream)
         return None
 
     def modified(self) -> float:
         """Return the modification time, or the present if a web server does not tell."""
         with suppress(GwmError, NotImplementedError):
-            return location(self.uri).modified().timestamp()
+            return location(whole_uri(self.uri)).modified().timestamp()
         return time.time()
 
 
@@ -90,10 +103,10 @@ def group_by_camera(recordings: Iterable[Recording]) -> dict[tuple[tuple[str, ..
     return {key: in_order(files) for key, files in cameras.items()}
 
 
-def fingerprint(file: BinaryIO) -> str:
+def fingerprint(file: BinaryIO, stream: int | None = None) -> str:
     """Return a hash of a file's length and of its first, middle and last mebibyte, so that it is not read twice."""
     size = file.seek(0, os.SEEK_END)
-    digest = hashlib.sha256(str(size).encode())
+    digest = hashlib.sha256((str(size) if stream is None else f"{size} {stream}").encode())
     for offset in sorted({max(0, size - _SAMPLE_BYTES) * half // 2 for half in range(3)}):
         file.seek(offset)
         digest.update(file.read(_SAMPLE_BYTES))

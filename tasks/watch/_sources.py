@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from pathlib import Path
 from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field, field_validator
 
 from tasks.credentials import conceal
-from tasks.documents import load_yaml, naming_odd_spaces
+from tasks.decoding import may_use_tls, parse_certificates
+from tasks.documents import load_yaml, naming_odd_spaces, read_document
 from tasks.errors import InputError
 from tasks.footage import FootageItem, discover, extension, natural_key
+from tasks.limits import DecodeLimits
+from tasks.settings import Settings
 from tasks.storage import location
-from tasks.text import decode_text, plural
+from tasks.text import plural
 from tasks.watch._addresses import live_address
 from tasks.watch._layouts import LAYOUTS, custom_layout, parse_zone, read_path
 from tasks.watch._names import Identity, address_identity, choose_names, folder_identity
@@ -41,6 +45,7 @@ class _Entry(CameraSettings):
     source: list[Annotated[str, Field(min_length=1)]] = Field(min_length=1)
     time_pattern: str | None = None
     timezone: str | None = None
+    certificate: Annotated[str, Field(min_length=1)] | None = None
 
     @field_validator("source", mode="before")
     @classmethod
@@ -60,11 +65,13 @@ class Camera:
 
     Attributes:
         address: A URL with its password, the path of a device, or ``STDIN``; None for recordings.
+        certificates: The camera's own TLS certificate, or its authority's, as PEM; None trusts the system's.
         identity: What its name is chosen from; None if the user has named it.
     """
 
     name: str
     address: str | None = field(default=None, repr=False)
+    certificates: str | None = field(default=None, repr=False)
     recordings: tuple[Recording, ...] = ()
     identity: Identity | None = None
     settings: CameraSettings = field(default_factory=CameraSettings)
@@ -75,8 +82,10 @@ class Camera:
         return "://" in (self.address or "")
 
 
-def find_cameras(sources: Sequence[str], *, out: Path | None = None) -> list[Camera]:
+def find_cameras(sources: Sequence[str], *, out: Path | None = None, certificate: str | None = None) -> list[Camera]:
     """Return the cameras of ``sources``. Videos in the folder ``out`` are the watcher's own clips, and are left out.
+
+    ``certificate`` is the path of a PEM file for the URLs among ``sources``.
 
     Raises:
         InputError: A source is invalid or has no video, or two cameras have the same name.
@@ -91,11 +100,34 @@ def find_cameras(sources: Sequence[str], *, out: Path | None = None) -> list[Cam
             addresses.append(address)
         else:
             paths.append(source)
-    cameras += [Camera(name="", address=each, identity=address_identity(each)) for each in dict.fromkeys(addresses)]
+    certificates = _read_certificates(certificate, addresses, "--certificate")
+    for each in dict.fromkeys(addresses):
+        cameras.append(Camera(name="", address=each, certificates=certificates, identity=address_identity(each)))
     files = [Recording(each.uri, read_path(each.uri), each.within) for each in (_videos(paths, out) if paths else ())]
     for key, recordings in group_by_camera(files).items():
         cameras.append(Camera(name="", recordings=recordings, identity=folder_identity(*key, out)))
-    return named(cameras, {})
+    limits = Settings().decode
+    return named([each for camera in cameras for each in (camera, *_further_streams(camera, limits))], {})
+
+
+def _further_streams(camera: Camera, limits: DecodeLimits) -> list[Camera]:
+    """Return a camera for each other video stream of its recordings. The first and the last tell if there are any."""
+    files = camera.recordings
+    if not any(each.further_streams(limits) for each in dict.fromkeys(files[:1] + files[-1:])):
+        return []
+    by_stream = defaultdict(list)
+    for each in chain.from_iterable(file.further_streams(limits) for file in files):
+        by_stream[f" stream {each.stream}"].append(each)
+    identity = camera.identity
+    return [
+        replace(
+            camera,
+            name=camera.name + suffix,
+            recordings=tuple(found),
+            identity=identity and identity.with_suffix(suffix),
+        )
+        for suffix, found in by_stream.items()
+    ]
 
 
 def named(cameras: Sequence[Camera], known: Mapping[str, Sequence[str]]) -> list[Camera]:
@@ -110,7 +142,7 @@ def named(cameras: Sequence[Camera], known: Mapping[str, Sequence[str]]) -> list
 
 def _read_cameras(path: str, out: Path | None) -> list[Camera]:
     place = location(path)
-    text = decode_text(place.read_bytes(), path)
+    text = read_document(place)
     values = load_yaml(text, path, as_text=True)
     with naming_odd_spaces(text):
         entries = validated(_File, values, path).cameras
@@ -120,16 +152,19 @@ def _read_cameras(path: str, out: Path | None) -> list[Camera]:
 def _configured(name: str, entry: _Entry, folder: str, out: Path | None, path: str) -> Camera:
     settings = CameraSettings(**entry.model_dump(include=set(CameraSettings.model_fields)))
     where = f"{path}, at cameras.{name}"
-    if address := next(filter(None, map(live_address, entry.source)), None):
+    address = next(filter(None, map(live_address, entry.source)), None)
+    certificate = entry.certificate and _relative_to(folder, entry.certificate)
+    certificates = _read_certificates(certificate, [address] if address else [], f"{where}.certificate")
+    if address:
         if len(entry.source) > 1 or entry.time_pattern or entry.timezone:
             raise InputError(f"{where}: a live camera takes one source, and neither time_pattern nor timezone")
-        return Camera(name=name, address=address, settings=settings)
+        return Camera(name=name, address=address, certificates=certificates, settings=settings)
     try:
         layouts = (custom_layout(entry.time_pattern),) if entry.time_pattern else LAYOUTS
         zone = parse_zone(entry.timezone) if entry.timezone else None
     except ValueError as error:
         raise InputError(f"{where}: {error}") from None
-    videos = _videos([each if re.match(r"[/~]|\w+://", each) else f"{folder}/{each}" for each in entry.source], out)
+    videos = _videos([_relative_to(folder, each) for each in entry.source], out)
     files = in_order(Recording(each.uri, read_path(each.uri, layouts, zone), each.within) for each in videos)
     if (entry.time_pattern or zone) and all(each.facts.start is None for each in files):
         raise InputError(
@@ -137,6 +172,21 @@ def _configured(name: str, entry: _Entry, folder: str, out: Path | None, path: s
             "neither time_pattern nor timezone"
         )
     return Camera(name=name, recordings=files, settings=settings)
+
+
+def _relative_to(folder: str, path: str) -> str:
+    return path if re.match(r"[/~]|\w+://", path) else f"{folder}/{path}"
+
+
+def _read_certificates(path: str | None, addresses: Sequence[str], where: str) -> str | None:
+    if path is None:
+        return None
+    if not addresses or not all(map(may_use_tls, addresses)):
+        raise InputError(
+            f"{where} applies only to the URL of a live camera with https, rtsps or rtmps: give such a URL beside it, "
+            "or leave it out"
+        )
+    return parse_certificates(read_document(location(path)), path)
 
 
 def _videos(sources: Sequence[str], out: Path | None) -> tuple[FootageItem, ...]:

@@ -3,7 +3,7 @@
 =================  ========================================================================================
 ``events.jsonl``   one line per event that has ended
 ``gaps.jsonl``     one line per gap of a live camera
-``clips/DATE/``    thumbnails and clips; the oldest are deleted first
+``clips/DATE/``    thumbnails and clips; only these are ever deleted for space, the oldest first
 ``cameras/``       a recent picture of each camera
 ``regions.json``   the regions that were drawn on the page
 ``sources.json``   hashes of the source of each camera, by which it keeps its name
@@ -20,35 +20,40 @@ import shutil
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from tasks.documents import read_document
 from tasks.errors import StorageError
 from tasks.storage import TEMPORARY_SUFFIX, location, prove_writable
 from tasks.watch._index import Count, EventIndex
 from tasks.watch._journal import Journal, parse_record
-from tasks.watch._policies import bytes_to_delete
+from tasks.watch._policies import RESERVED_BYTES, bytes_to_delete
 from tasks.watch._records import FORMAT, Event, EventReport, Gap, file_name, record_line
 
-_JOURNAL_FRACTION = 0.1  # of the budget, for each journal; beyond it the older half of its lines is deleted
+_LIVE_BYTES = 10**10  # for the clips of live cameras, unless the user has set a budget
 _REWRITE_FRACTION = 0.05  # of the time, for replacing events in a long journal
+_MAX_DOCUMENT_BYTES = 16 << 20
 _MAX_GAPS = 10_000  # that the page can show
 _MEDIA = "clips/????-??-??/????????T??????-*.*"
 
 
 class EventStore:
-    """Writes events within ``keep_bytes``, and answers the page's queries. All methods are thread-safe.
+    """Writes events and their clips, and answers the page's queries. All methods are thread-safe.
+
+    Clips and thumbnails stay within ``keep_bytes``. With None, those of live cameras stay within 10 GB, and those of
+    recordings are never deleted.
 
     Raises:
         StorageError: The folder is not writable, or another watcher uses it.
         InputError: It has files that this release cannot read.
     """
 
-    def __init__(self, folder: Path, keep_bytes: int, warn: Callable[[str], None]) -> None:
+    def __init__(self, folder: Path, keep_bytes: int | None, warn: Callable[[str], None]) -> None:
         self.folder = folder
         self._keep_bytes = keep_bytes
         self._warn = warn
@@ -75,8 +80,14 @@ class EventStore:
             for leftover in folder.glob(f"{place}/.*{TEMPORARY_SUFFIX}"):
                 leftover.unlink()
         files = sorted((path.stat().st_mtime, str(path), path.stat().st_size) for path in folder.glob(_MEDIA))
-        self._media = {path: size for _, path, size in files}  # the oldest first
+        spared = filter(self._is_spared, self._events.records())
+        self._spared = {str(folder / each[key]) for each in spared for key in ("clip", "thumbnail") if each[key]}
+        self._spared &= {path for _, path, _ in files}
+        self._media = {path: size for _, path, size in files if path not in self._spared}  # the oldest first
         self._media_bytes = sum(self._media.values())
+
+    def _is_spared(self, event: Mapping[str, Any]) -> bool:
+        return self._keep_bytes is None and bool(event["file"])
 
     def _load(self) -> None:
         self._index.close()
@@ -99,6 +110,9 @@ class EventStore:
         """Store an event's files, and its record if it has ended. Returns it with the paths of the files.
 
         The event with the id ``replaces`` goes in the same atomic write. It stays instead if the new one is partial.
+
+        Raises:
+            StorageError: A clip that is never to be deleted cannot be written.
         """
         event = report.event
         stem = f"clips/{report.event.start:%Y-%m-%d}/{report.event.id}"
@@ -106,8 +120,9 @@ class EventStore:
             if replaces and report.is_partial:
                 self._delete_files([f"{stem}.jpg"])
                 return event
-            clip = self._write_media(f"{stem}.mp4", report.clip)
-            event = replace(event, clip=clip, thumbnail=self._write_media(f"{stem}.jpg", report.thumbnail))
+            write = self._write_spared if self._is_spared(vars(event)) else self._write_media
+            clip = write(f"{stem}.mp4", report.clip)
+            event = replace(event, clip=clip, thumbnail=write(f"{stem}.jpg", report.thumbnail))
             if replaces:
                 self._changes[replaces] = event.to_json()
             elif event.end is not None:
@@ -131,7 +146,7 @@ class EventStore:
                     if not (error.errno in (errno.ENOSPC, errno.EDQUOT) and self._media):
                         self._warn(f"cannot write to {self.folder} ({error.strerror}); events wait in memory")
                         return
-                    self._delete_media(next(iter(self._media)))
+                    self._delete_oldest(is_disk_full=True)
             if self._changes and time.monotonic() >= self._rewrite_due:
                 self._apply_changes()
 
@@ -139,11 +154,6 @@ class EventStore:
         for offset, record in self._events.flush():
             self._index.add(offset, record)
         self._recent_gaps.extend(record for _, record in self._gaps.flush())
-        for journal in (self._events, self._gaps):
-            if journal.num_bytes > (limit := _JOURNAL_FRACTION * self._keep_bytes):
-                journal.rewrite(start=journal.num_bytes - round(limit / 2))
-                self._load()
-                self._warn(f"{journal.path} reached a tenth of --keep, so its older lines were deleted")
 
     def remove_events(self, ids: Iterable[str]) -> None:
         """Delete events and their files, at the latest on ``close``."""
@@ -158,7 +168,7 @@ class EventStore:
     def _apply_changes(self) -> None:
         began = time.monotonic()
         try:
-            replaced = self._events.rewrite(changes=self._changes)
+            replaced = self._events.rewrite(self._changes)
         except OSError as error:
             self._warn(f"cannot write to {self.folder} ({error.strerror}); the events of the earlier scan stay")
         else:
@@ -169,8 +179,19 @@ class EventStore:
         self._rewrite_due = began + (time.monotonic() - began) / _REWRITE_FRACTION
 
     def _delete_files(self, relative: Iterable[str]) -> None:
-        for path in {str(self.folder / each) for each in relative} & self._media.keys():
-            self._delete_media(path)
+        for path in {str(self.folder / each) for each in relative}:
+            if path in self._media or path in self._spared:
+                self._delete_media(path)
+
+    def _write_spared(self, relative: str, data: bytes | None) -> str | None:
+        """A recording can be scanned again, so the scan ends before it loses a clip."""
+        if data is None:
+            return None
+        if shutil.disk_usage(self.folder).free < len(data) + RESERVED_BYTES:
+            raise StorageError(f"the disk of {self.folder} is full: free some space or set --keep, and scan again")
+        location(self.folder / relative).write_bytes(data)
+        self._spared.add(str(self.folder / relative))
+        return relative
 
     def _write_media(self, relative: str, data: bytes | None) -> str | None:
         if data is None:
@@ -188,16 +209,30 @@ class EventStore:
         return relative
 
     def _make_room(self, num_bytes: int) -> bool:
-        budget = self._keep_bytes - self._events.num_bytes - self._gaps.num_bytes
+        budget = self._keep_bytes or _LIVE_BYTES
+        is_within_budget = self._media_bytes + num_bytes <= budget
         free = shutil.disk_usage(self.folder).free
         excess = bytes_to_delete(num_bytes, stored=self._media_bytes, budget=budget, free=free)
         target = self._media_bytes - (excess or 0)
         while self._media_bytes > target:
-            self._delete_media(next(iter(self._media)))
+            self._delete_oldest(is_disk_full=is_within_budget)
         return excess is not None
 
+    def _delete_oldest(self, *, is_disk_full: bool) -> None:
+        cause = (
+            "the disk is full"
+            if is_disk_full
+            else f"the clips fill --keep ({(self._keep_bytes or _LIVE_BYTES) / 1e9:g} GB)"
+        )
+        advice = "free some space" if is_disk_full else "raise --keep"
+        self._warn(
+            f"{cause}, so the oldest clips in {self.folder} are deleted; their events stay. To keep more, {advice}"
+        )
+        self._delete_media(next(iter(self._media)))
+
     def _delete_media(self, path: str) -> None:
-        self._media_bytes -= self._media.pop(path)
+        self._media_bytes -= self._media.pop(path, 0)
+        self._spared.discard(path)
         with suppress(OSError):  # the user may have deleted it; the folder of a day goes with its last file
             Path(path).unlink()
             Path(path).parent.rmdir()
@@ -205,7 +240,7 @@ class EventStore:
     def read_document(self, name: str) -> dict[str, Any]:
         """Return the entries by camera of ``regions``, ``sources`` or ``state``."""
         path = self.folder / f"{name}.json"
-        return parse_record(path.read_bytes(), str(path))["cameras"] if path.exists() else {}
+        return parse_record(read_document(path, _MAX_DOCUMENT_BYTES), str(path))["cameras"] if path.exists() else {}
 
     def write_document(self, name: str, cameras: dict[str, Any]) -> None:
         """Replace ``regions``, ``sources`` or ``state`` atomically. Raises StorageError."""

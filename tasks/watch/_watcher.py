@@ -211,7 +211,11 @@ class Watcher:
                 sent = model
                 num_failures = 0
                 for report in reports:
-                    self._handle(report)
+                    try:
+                        self._handle(report)
+                    except StorageError as error:  # the loop goes on, so that the cameras end in order
+                        self._events.put(error)
+                        self._should_stop = True
         except Exception as error:
             self._events.put(error)
         self._events.put(None)

@@ -99,4 +99,7 @@ def test_only_the_page_and_the_clips_are_served(tmp_path: Path) -> None:
         assert [status("GET", root + path) for path in ("", "state", "day", "counts.csv")] == [200] * 4
         assert [status("GET", root + path) for path in ("events.jsonl", "clips/../events.jsonl")] == [404] * 2
         assert status("GET", "/state") == status("GET", root, Host="example.com") == 403
+        for path in ("", "state", "picture?camera=a", "counts.csv", "clips/2024-05-06/a.mp4"):
+            assert status("GET", root + path, Origin="https://other.example") == status("GET", f"/x/{path}") == 403
+        assert status("OPTIONS", f"{root}regions?camera=a", Origin="https://other.example") == 403
         assert status("POST", f"{root}regions?camera=a", Origin="http://example.com") == 403

@@ -7,15 +7,28 @@ from pathlib import Path
 import pytest
 import torch
 
+import gwm
+from model.masks import Image
 from model.methods import build_method
+from model.video.field_monitor import UNKNOWN_SCENE
 from model.weights import load_state_dict
 from tasks.errors import InputError
 from tasks.experiment import resolve_experiment
-from tasks.registry import CHAMPION, Provenance, find_or_create_run, log_model, register_model, save_model, set_alias
+from tasks.registry import (
+    CHAMPION,
+    Provenance,
+    find_or_create_run,
+    log_model,
+    register_model,
+    register_no_model,
+    save_model,
+    set_alias,
+)
+from tasks.registry.cameras import CAMERAS
 from tasks.settings import Settings
 from tasks.storage import location
 from tasks.watch import Watcher, WatchOptions, find_cameras
-from tasks.watch._models import ModelFollower
+from tasks.watch._models import ModelFollower, bundled_model
 from tasks.weights import FOREGROUND_NETWORK
 from tests.rtsp_server import RtspServer
 from tests.tasks.support.passing_ball import frames, write, write_cameras
@@ -31,6 +44,16 @@ def saved_student(folder: Path, *, is_blind: bool) -> str:
     for parameter in student.parameters() if is_blind else ():
         torch.nn.init.zeros_(parameter)
     save_model(location(folder), student, experiment=experiment, provenance=Provenance())
+    return str(folder)
+
+
+def blind_detector(folder: Path, scenery: list[Image]) -> str:
+    """A detector that knows these frames, and finds nothing anywhere."""
+    experiment = resolve_experiment({"name": "detector", "method": {"name": "detector", "max_pixels": 64 * 48}})
+    detector = build_method(experiment.method)
+    detector.scenery.remember(scenery)
+    detector.threshold.fill_(2.0)
+    save_model(location(folder), detector, experiment=experiment, provenance=Provenance())
     return str(folder)
 
 
@@ -55,11 +78,62 @@ def test_cameras_follow_their_own_model_if_the_champion_cannot_stream(tmp_path: 
 
 
 @pytest.mark.slow
+def test_cameras_follow_only_a_champion_that_was_compared_on_a_stream(tmp_path: Path) -> None:
+    settings = Settings()
+    run = find_or_create_run(settings, "detector", tags={}, params={})
+    run.log_folder(Path(blind_detector(tmp_path / "detector", frames(1))), "model")
+    register_model(settings, name="gwm", run_id=run.run_id)
+    set_alias(settings, name="gwm", alias=CHAMPION, version=1)
+    follower = ModelFollower("models:/gwm@champion", settings, (said := []).append)
+    follower.check()
+    follower.check()
+    assert follower.model is bundled_model()
+    assert len(said) == 1
+    assert "models:/gwm/1 has not been shown to help on a stream: run gwm retrain" in said[0]
+    set_alias(settings, name="gwm", alias=CAMERAS, version=1)
+    follower.check()
+    assert follower.model.name == "models:/gwm/1"
+    bundled = register_no_model(settings, name="gwm", realtime=True)
+    set_alias(settings, name="gwm", alias=CAMERAS, version=bundled.version)
+    follower.check()
+    assert follower.model is bundled_model()
+
+
+@pytest.mark.slow
+def test_a_camera_keeps_the_bundled_model_in_a_scene_that_its_detector_does_not_know(tmp_path: Path, caplog) -> None:
+    known = [255 - image for image in frames(4)]
+    model = blind_detector(tmp_path / "detector", known)
+    sources = {
+        "known": write(tmp_path / "a.mp4", known),
+        "unknown": write(tmp_path / "b.mp4", frames(4)),
+        "changing": write(tmp_path / "c.mp4", known[:10] + frames(8, [(5, -0.07), (7, 1.07)])),
+    }
+    events = gwm.watch(write_cameras(tmp_path / "cameras.yaml", sources), model=model)
+    assert sorted((each.camera, each.model) for each in events) == [("changing", "realtime"), ("unknown", "realtime")]
+    assert sorted(text.partition(",")[0] for text in caplog.messages if UNKNOWN_SCENE in text) == [
+        "changing",
+        "unknown",
+    ]
+
+
+@pytest.mark.slow
+def test_a_python_stream_changes_models_with_its_scene_and_reuses_no_id(tmp_path: Path, caplog) -> None:
+    known = [255 - image for image in frames(3.5, [(0, -1)])]
+    stream = gwm.Predictor.from_pretrained(blind_detector(tmp_path, known)).stream(fps=10)
+    scenes = (frames(3.5), known, frames(6, [(4, -0.07), (6, 1.07)]))
+    first, _, last = ([stream.update(image) for image in scene] for scene in scenes)
+    assert list(first[20].boxes) == [1]
+    assert len(last[50].boxes) == 1
+    assert min(last[50].boxes) > 1
+    assert caplog.text.count(UNKNOWN_SCENE) == 1
+
+
+@pytest.mark.slow
 def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeypatch, caplog) -> None:
     monkeypatch.setattr("tasks.watch._watcher._MODEL_CHECK_SECONDS", 0.3)
     monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 0.5)
     settings = Settings()
-    options = WatchOptions(model="models:/yard@champion")
+    options = WatchOptions(model="models:/yard@mine")
     folders = [saved_student(tmp_path / "copy", is_blind=False), saved_model(tmp_path / "gwm")]
     for folder in (*folders, saved_student(tmp_path / "blind", is_blind=True)):
         run = find_or_create_run(settings, folder, tags={}, params={})
@@ -72,15 +146,15 @@ def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeyp
             events = watcher.events()
             first = next(events)
             assert first.model == "realtime"
-            set_alias(settings, name="yard", alias=CHAMPION, version=1)
+            set_alias(settings, name="yard", alias="mine", version=1)
             wait_for(lambda: watcher.statuses["yard"].model == "models:/yard/1")
-            set_alias(settings, name="yard", alias=CHAMPION, version=2)
+            set_alias(settings, name="yard", alias="mine", version=2)
             wait_for(lambda: "cannot run" in caplog.text)
             num_analysed = watcher.statuses["yard"].num_analysed
             wait_for(lambda: watcher.statuses["yard"].num_analysed > num_analysed + 20)
             assert watcher.statuses["yard"].model == "models:/yard/1"
-            set_alias(settings, name="yard", alias=CHAMPION, version=3)
+            set_alias(settings, name="yard", alias="mine", version=3)
             assert next(each for each in events if each.id == first.id).model == "models:/yard/3"
-            set_alias(settings, name="yard", alias=CHAMPION, version=1)
+            set_alias(settings, name="yard", alias="mine", version=1)
             assert next(each for each in events if each.end is None).model == "models:/yard/1"
-    assert caplog.text.count("no models:/yard@champion yet") == caplog.text.count("yard/2 cannot run") == 1
+    assert caplog.text.count("no models:/yard@mine yet") == caplog.text.count("yard/2 cannot run") == 1

@@ -115,6 +115,20 @@ def test_no_clip_joins_two_views_or_lasts_through_a_pause(tmp_path: Path) -> Non
             assert all(each.time < 5 and each.to_ndarray(format="gray").mean() < 128 for each in clip.decode())
 
 
+@pytest.mark.slow
+def test_each_video_stream_of_a_recording_is_a_camera(tmp_path: Path) -> None:
+    videos = write(tmp_path / "front.mp4", frames(3.5, [(0, -1)])), write(tmp_path / "rear.mp4", frames(3.5))
+    with av.open(str(tmp_path / "car.mkv"), "w") as both, av.open(videos[0]) as front, av.open(videos[1]) as rear:
+        streams = {each: both.add_stream_from_template(each.streams.video[0]) for each in (front, rear)}
+        for source, stream in streams.items():
+            for packet in filter(lambda each: each.size, source.demux()):
+                packet.stream = stream
+                both.mux(packet)
+    cameras = write_cameras(tmp_path / "cameras.yaml", {"car": "car.mkv"})
+    (event,) = gwm.watch(cameras, out=tmp_path / "out")
+    assert (event.camera, event.file) == ("car stream 1", f"{tmp_path}/car.mkv#stream=1")
+
+
 def test_a_scan_without_a_readable_file_fails(tmp_path: Path) -> None:
     (tmp_path / "a.mp4").write_bytes(b"not a video")
     with pytest.raises(gwm.FootageError, match="no recording is readable"):

@@ -11,7 +11,10 @@ import pytest
 from tasks.credentials import conceal
 from tasks.errors import InputError
 from tasks.watch import find_cameras
+from tasks.watch._layouts import read_path
+from tasks.watch._names import folder_identity
 from tasks.watch._notices import Notices
+from tasks.watch._recordings import Recording, group_by_camera
 from tests.architecture import ROOT
 
 SECRET = "dummy/pass#1"
@@ -100,6 +103,8 @@ def test_a_path_may_have_an_at_sign(url: str) -> None:
         ("http://nvr/video?view={}&pwd=dummy", "nvr/video #"),
         ("rtsps://nvr/dummy7Xk2Pq9Lm4Z{}", "nvr #"),
         ("rtmp://nvr/live/dummy{}", "nvr #"),
+        ("https://nvr/s/dummy{}/video.mjpg", "nvr/video.mjpg #"),
+        ("rtsp://nvr/live/7dummyK{}x", "nvr/live #"),
     ],
 )
 def test_a_name_shows_the_channel_whatever_else_is_watched(url: str, shown: str) -> None:
@@ -119,3 +124,15 @@ def test_names_stay_as_typed_and_a_rule_that_nothing_can_meet_is_reported(tmp_pa
     assert [(each.name, *each.settings.ignore) for each in cameras] == [(name, "007") for name in names]
     Notices((said := []).append).check_rules("01", cameras[0].settings, cameras[0].settings)
     assert said == ["01: require_zone is set, so it can have no event until a zone or a line is drawn"]
+
+
+def test_a_camera_whose_name_showed_a_token_is_still_recognised() -> None:
+    (camera,) = find_cameras(["https://nvr/s/dummy/video.mjpg?k=dummy"])
+    assert camera.identity.hashes == ("58fe62894ff0", "f01ea5bafa70")  # as release 0.6.0 stored them
+
+
+def test_the_folders_of_web_recordings_give_their_time_but_no_name() -> None:
+    files = [conceal(f"https://nvr/s/dummy/2024-05-06/{hour}/drive/00.10.mp4") for hour in (12, 13)]
+    ((key, recordings),) = group_by_camera(Recording(each, read_path(each)) for each in files).items()
+    assert [each.facts.start for each in recordings] == [1714996810, 1715000410]
+    assert "dummy" not in str(folder_identity(*key, None).names)

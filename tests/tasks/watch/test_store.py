@@ -52,7 +52,7 @@ def test_a_newer_format_is_refused_and_kept(tmp_path: Path) -> None:
     assert (tmp_path / "events.jsonl").read_text() == line
 
 
-def test_the_folder_stays_within_its_budget_across_restarts(tmp_path: Path) -> None:
+def test_clips_stay_within_their_budget_across_restarts_and_all_events_stay(tmp_path: Path) -> None:
     (own := tmp_path / "clips/2024-05-06/mine.mp4").parent.mkdir(parents=True)
     own.touch()
     said = list[str]()
@@ -60,14 +60,30 @@ def test_the_folder_stays_within_its_budget_across_restarts(tmp_path: Path) -> N
         with opened(tmp_path, said) as store:
             for number in range(20 * run, 20 * run + 20):
                 last = store.add_event(report(number, path=((0, 0, 0),) * 400))
-                assert sum(path.stat().st_size for path in tmp_path.rglob("*.*")) <= 1.005e6
+                assert sum(path.stat().st_size for path in tmp_path.glob("clips/*/*")) <= 1e6
             newest = store.find_events(camera=None, kind="event", name="", start=0, end=math.inf, limit=99)
     EventStore(tmp_path, 1, pytest.fail).close()  # browsing with a smaller budget deletes nothing
     assert (tmp_path / last.clip).exists()
     assert own.exists()
     assert newest == read_lines(tmp_path / "events.jsonl")[::-1]
-    assert 10 < len(newest) < 40
-    assert said == [f"{tmp_path / 'events.jsonl'} reached a tenth of --keep, so its older lines were deleted"]
+    assert len(newest) == 40
+    (message,) = set(said)
+    assert f"--keep (0.001 GB), so the oldest clips in {tmp_path} are deleted" in message
+
+
+def test_by_default_no_clip_of_a_recording_is_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasks.watch._store._LIVE_BYTES", 250_000)
+    with closing(EventStore(tmp_path, None, pytest.fail)) as store:
+        scanned = [store.add_event(report(number, file="a.mp4")) for number in range(5)]
+    with closing(EventStore(tmp_path, None, (said := []).append)) as store:
+        live = [store.add_event(report(number)) for number in range(5, 9)]
+        assert [(tmp_path / each.clip).exists() for each in (*scanned, *live)] == [True] * 5 + [False] * 2 + [True] * 2
+        assert "are deleted" in said[0]
+        store.remove_events([scanned[0].id])
+        assert not (tmp_path / scanned[0].clip).exists()
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=10**6))
+        with pytest.raises(StorageError, match=r"is full: free some space .* scan again"):
+            store.add_event(report(9, file="a.mp4"))
 
 
 def test_a_full_disk_costs_clips_and_not_events(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
