@@ -110,7 +110,7 @@ def segment(
         objects: Ids of the objects to show in ``cutout``, ``green`` and ``rgba``. By default these show all objects.
         min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
         min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
-        fps: Frame rate of frames in memory; None means 24. Not allowed with a path.
+        fps: The true frame rate. It replaces the times in a file; for frames in memory, None means 24.
         on_progress: Called repeatedly with the fraction of the work that is done, from 0 to 1.
         max_pixels: Analyse a static camera at about this many pixels per frame, such as ``640 * 360``. More pixels
             find smaller objects, and take longer. None lets the pipeline or the model decide.

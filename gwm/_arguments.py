@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import reprlib
 from collections.abc import Iterable
@@ -90,8 +91,10 @@ def known_formats(formats: tuple[str, ...], object_ids: tuple[int, ...]) -> None
 
 
 def single_clip(source: str) -> str:
-    """Return the absolute URI of the one clip at ``source``."""
+    """Return the absolute URI of the one clip at ``source``. A warning names the file's other video streams."""
     from tasks.footage import discover
+    from tasks.footage._internal import split_streams
+    from tasks.settings import Settings
     from tasks.storage import with_retries
 
     found = with_retries(lambda: discover([source]))
@@ -100,4 +103,6 @@ def single_clip(source: str) -> str:
         more = f" and {count - _MAX_NAMES} more" if count > _MAX_NAMES else ""
         advice = found.hint or "call gwm.segment once for each, or use the command `gwm segment`, which takes many"
         raise InputError(f"{source} contains {plural(count, 'clip')} ({names}{more}), expected one: {advice}")
+    if others := ", ".join(item.uri for item in split_streams(found, Settings().decode).items[1:]):
+        logging.getLogger("gwm").warning("%s has further video streams: to segment them too, pass %s", source, others)
     return found.items[0].uri

@@ -139,7 +139,7 @@ class Predictor:
 
     @entry_point()
     def stream(self, fps: float = 25.0, *, min_size: float | None = None) -> Stream:
-        """Return a new `Stream` for the live frames of one camera. Only a ``realtime`` model can stream.
+        """Return a new `Stream` for the live frames of one camera. A real-time model or a detector can stream.
 
         Args:
             fps: The camera's usual frame rate.
@@ -176,14 +176,16 @@ class Predictor:
             logger.warning("%s", warning)
 
     def _segment(self, request: ClipRequest) -> Clip:
+        from tasks.footage import DecodeOptions
         from tasks.segmentation import SegmentOptions, segment
 
+        decode = DecodeOptions(assumed_frame_rate=request.frame_rate)
         path = request.footage if isinstance(request.footage, str) else str(request.footage.write(request.folder))
         (card,) = segment(
             [path],
             self._loaded.with_limits(request.limits),
             request.folder,
-            SegmentOptions(formats=request.formats, chosen=request.chosen),
+            SegmentOptions(decode=decode, formats=request.formats, chosen=request.chosen),
             on_progress=lambda now: request.on_progress(now.share or 0.0),
             splits_albums=False,
         ).clips

@@ -9,7 +9,7 @@ from typing import Any
 
 from gwm import _arguments as check
 from gwm._temporary import TemporaryFolder
-from tasks.footage.arrays import MemoryFootage
+from tasks.footage.arrays import MemoryFootage, check_frame_rate
 from tasks.object_options import ObjectOptions
 from tasks.storage import location, prove_writable
 
@@ -20,6 +20,7 @@ class ClipRequest:
 
     footage: str | MemoryFootage
     uri: str | None
+    frame_rate: float | None
     folder: Path
     temporary: TemporaryFolder | None
     limits: ObjectOptions
@@ -39,12 +40,14 @@ def clip_request(
     folder = None if out is None else location(check.as_path("out", out, "a local folder")).local_path
     footage: str | MemoryFootage
     if check.is_path(source):
-        check.require(fps is None, "fps", fps, "None with a path, because only frames in memory need a frame rate")
+        if (frame_rate := check.as_numbers(fps=fps).get("fps")) is not None:
+            check_frame_rate(frame_rate)
         footage = check.as_path("source", source, "a path or URI")
         uri = check.single_clip(footage)
     else:
         footage = MemoryFootage(source, **check.as_numbers(fps=fps))
         uri = None
+        frame_rate = None
     check.known_formats(formats, chosen)
     temporary = None
     if folder is None:
@@ -54,6 +57,7 @@ def clip_request(
     return ClipRequest(
         footage=footage,
         uri=uri,
+        frame_rate=frame_rate,
         folder=folder,
         temporary=temporary,
         limits=limits,

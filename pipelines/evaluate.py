@@ -89,9 +89,10 @@ def evaluate_model(
         The tables of scores and the ``headline``, which is the label-free mean J.
     """
     require_scorable(model, benchmark, adapt_steps)
+    merging = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
+    _require_applicable(benchmark, merging, network_size)
     require_writable(json_file, report)
     scored = (find_model(model) if model else None, model or "no model", benchmark, root, sequences)
-    merging = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
     how: dict[str, Any] = {"crf": crf, "quick": quick, "resting": resting, "sam2": sam2}
     if benchmark in OBJECT_BENCHMARKS:
         result = score_objects(*scored, json_file, report, **how)
@@ -113,6 +114,17 @@ def require_benchmark(benchmark: str | None, root: str | None) -> None:
         raise ConfigError(f"benchmark={benchmark!r}, root={root!r}: give both to score on a benchmark, or neither")
     if benchmark is not None and root is not None:
         check_annotations(open_benchmark(benchmark, root))
+
+
+def _require_applicable(benchmark: str, merging: MergingFeatures, network_size: str) -> None:
+    """Raise ConfigError for an option that would have no effect."""
+    if benchmark in OBJECT_BENCHMARKS and merging != MergingFeatures():
+        raise ConfigError(f"features with {benchmark}: objects are scored as gwm segment finds them; leave them out")
+    if (merging.weights and merging.name != "dino") or (merging.sha256 and not merging.weights):
+        raise ConfigError(f"feature weights with features={merging.name}: expected features=dino and their file or URI")
+    is_of_videos = benchmark in OBJECT_BENCHMARKS or (benchmark in BENCHMARKS and not BENCHMARKS[benchmark].of_images)
+    if network_size != "auto" and is_of_videos:
+        raise ConfigError(f"network_size={network_size} with {benchmark}: expected still images; leave it out")
 
 
 def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> None:

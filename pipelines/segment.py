@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
+from pydantic import Field
 
 from pipelines._priority import yield_cpus
 from pipelines.evaluate import find_model
@@ -13,7 +14,7 @@ from pipelines.masks import choose_predictor, resolve_alias, write_masks
 from pipelines.runtime import Progress, publish_table, retried
 from pipelines.runtime.parameters import CrfName, Natural, Seconds, Share, one_of
 from tasks.errors import InputError
-from tasks.footage import discover
+from tasks.footage import DecodeOptions, discover
 from tasks.object_options import ObjectOptions
 from tasks.prediction import PredictorSpec
 from tasks.segmentation import MASK_FORMATS, SegmentOptions
@@ -40,6 +41,7 @@ def segment_footage(
     allow_empty: bool = False,
     sam2: bool = False,
     max_pixels: Natural | None = None,
+    frame_rate: Annotated[float, Field(ge=0.01, le=1000)] | None = None,
 ) -> dict[str, Any]:
     """Segment videos, folders of frames, globs and images.
 
@@ -60,6 +62,7 @@ def segment_footage(
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
         max_pixels: Analyse a static camera at about this many pixels per frame, such as 230400 for 640 x 360.
+        frame_rate: True frames per second; replaces the times in the files.
 
     Returns:
         A row for each clip and each rejected input, and the URI of the overview page.
@@ -80,7 +83,12 @@ def segment_footage(
         max_pixels=max_pixels,
     )
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds)
-    options = SegmentOptions(formats=tuple(formats or ()), chosen=tuple(objects or ()))
+    if not spec.preset.pipeline.uses_flow and not adapt_steps and (weights or estimator not in ("auto", None)):
+        raise InputError(f"got an optical flow estimator, but the model {model} uses none: leave it out")
+    if weights and estimator is None:
+        raise InputError(f"got the weights {weights} without an estimator: name one, or leave them out")
+    decode = DecodeOptions(assumed_frame_rate=frame_rate)
+    options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
     result = segment_clips(inputs, replace(spec, limits=limits, estimator=estimator, weights=weights), out, options)
     publish_clips(result)
     return result

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from tasks.errors import parse_reasons
+from tasks.errors import InputError, parse_reasons
 
 ShotDetection = Literal["auto", "on", "off"]
 EstimatorName = Literal[
@@ -71,6 +71,10 @@ class RecipeRequest:
     keep_recipe: bool = _option(
         False, "Use the dataset's most common recipe instead of these options; --weights still applies."
     )
+
+    def __post_init__(self) -> None:
+        if self.estimator == "none" and self.gaps != "auto":
+            raise InputError(f"gaps={self.gaps} with estimator=none, which computes no optical flow: leave one out")
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import asdict, dataclass, fields
+from typing import ClassVar
 
 from tasks.errors import FootageError, InputError
 
@@ -48,6 +49,9 @@ class DecodeLimits:
     follow_links: bool = False
     frame_rate: float | None = None
 
+    replaces_times: ClassVar[bool] = False
+    """Whether ``frame_rate`` also holds for a video with times of its own. The setting applies to no such video."""
+
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
@@ -61,6 +65,10 @@ class DecodeLimits:
     def assumed_frame_rate(self) -> float:
         """The frame rate of a raw stream that declares none."""
         return DEFAULT_FRAME_RATE if self.frame_rate is None else self.frame_rate
+
+    def with_rate(self, frame_rate: float) -> DecodeLimits:
+        """Return these limits with the true rate that the user has stated for particular footage."""
+        return _WithStatedRate(**asdict(self) | {"frame_rate": frame_rate})
 
     def frame_rate_notice(self, assumed: float | None = None) -> str | None:
         """Return the warning for footage that declares no frame rate; None if the user has set one."""
@@ -95,6 +103,10 @@ class DecodeLimits:
         """Return the end of an error message: a limit, and the variable that changes it."""
         value = f"{getattr(self, field)} {unit}".strip()
         return f"expected at most {value} ({environment_name(field)})"
+
+
+class _WithStatedRate(DecodeLimits):
+    replaces_times = True
 
 
 def environment_name(field: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -69,7 +70,11 @@ class PredictorConfig:
         pipeline = self.pipeline
         fixed = dict[str, Any](max_pixels=max_pixels, zooms=False)
         if isinstance(pipeline, Detection):
-            return self.with_settings(max_pixels=max_pixels)
+            fallbacks = {name: getattr(pipeline, name) for name in ("fallback", "fallback_without_features")}
+            for name, other in fallbacks.items():
+                with suppress(InputError):  # one without a resolution for static cameras
+                    fallbacks[name] = other and replace(self, pipeline=other).with_max_pixels(max_pixels).pipeline
+            return self.with_settings(max_pixels=max_pixels, **fallbacks)
         if isinstance(pipeline, Realtime):
             stream = pipeline.stream
             return self.with_settings(stream=replace(stream, detection=replace(stream.detection, **fixed)))

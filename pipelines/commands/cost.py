@@ -9,17 +9,16 @@ import typer
 
 from pipelines.commands.tables import print_ignored_files, print_table, readable_bytes
 from pipelines.runtime import ConsoleProgress, load_settings
-from tasks.footage import discover, split_albums
 from tasks.ingest import Cost, read_headers
 from tasks.prediction import PredictorSpec
 from tasks.segmentation import SegmentOptions, clip_tasks, estimate_masks
-from tasks.storage import with_retries
+from tasks.segmentation.runs._internal import find_clips
 from tasks.text import plural
 
 
 def plan_masks(inputs: list[str], spec: PredictorSpec, options: SegmentOptions) -> dict[str, Any]:
     """Print the estimated cost of segmenting the inputs, and return it as JSON-ready values. Nothing is written."""
-    found = with_retries(lambda: split_albums(discover(inputs)))
+    found = find_clips(inputs, options.decode)
     clips = clip_tasks(found.items)
     with ConsoleProgress("read headers") as progress:
         footage = read_headers(clips, options.decode, progress)

@@ -43,6 +43,8 @@ def plan(
     from pipelines.commands.plan import plan_footage
 
     if masks:
+        if dataset is not None or not cost or (recipe, policy) != (RecipeRequest(), IngestPolicy()):
+            raise typer.BadParameter("--segment takes no option of an ingest: leave it out, or use gwm segment --plan")
         from pipelines.masks import choose_predictor
         from tasks.segmentation import SegmentOptions
 

@@ -14,6 +14,7 @@ from tasks.text import plural
 Version = Annotated[int | None, typer.Option(min=0, help="Dataset version; the latest by default.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")]
 
+_TAR_MB = 1000
 _INDENT = 9  # width of the first column of a trace: the longest link kind and two spaces
 
 
@@ -150,7 +151,7 @@ def export_dataset(
     masks: Annotated[
         str | None, typer.Option(help="Export the masks of this method (see gwm show); default: each clip's latest.")
     ] = None,
-    tar_mb: Annotated[int, typer.Option(min=1, help="Approximate size of each WebDataset tar file in MB.")] = 1000,
+    tar_mb: Annotated[int, typer.Option(min=1, help="Approximate size of each WebDataset tar file in MB.")] = _TAR_MB,
     max_frames: Annotated[
         int | None, typer.Option(help="With yolo or coco: export at most this many frames; default: 2000.")
     ] = None,
@@ -160,6 +161,8 @@ def export_dataset(
     yolo and coco hold varied frames, model-labelled with the boxes and outlines of `gwm segment-dataset`.
     If the export is interrupted, the same command resumes it. `gwm ingest` can read the output of --format frames.
     """
+    if tar_mb != _TAR_MB and output != "webdataset":
+        raise typer.BadParameter(f"the format {output} has no tar files: leave it out", param_hint="--tar-mb")
     from pipelines.export_dataset import export_stored
 
     summary = export_stored(

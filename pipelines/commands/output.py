@@ -73,7 +73,7 @@ def segment(
     ] = False,
     frame_rate: Annotated[
         float | None,
-        typer.Option(min=0.01, max=1000, help="Frames per second of image folders, TIFF stacks and raw streams."),
+        typer.Option(min=0.01, max=1000, help="True frames per second; replaces the times in the files."),
     ] = None,
 ) -> None:
     """Segment and track the moving objects in videos. Needs no training, prompts or labels.

@@ -153,10 +153,9 @@ class VideoInfo:
     Attributes:
         width: Of the frame after rotation, in pixels; likewise ``height``.
         num_frames: An estimate for a raw stream of more than 8 MB.
-        is_rate_assumed: Whether ``frame_rate`` is ``DecodeLimits.assumed_frame_rate``, because the file has none.
+        is_rate_assumed: Whether ``frame_rate`` is the user's or the default, and not the file's own.
         pixel_aspect: Sample aspect ratio: the displayed width of a pixel divided by its height.
         num_audio_tracks: Audio tracks that can be decoded.
-        unread_streams: Numbers and sizes of the further video streams, such as a 360° camera's second lens.
         timecode: SMPTE timecode of the first frame, such as ``15:12:35:21``; drop-frame ends in ``;21``.
         may_jump: Whether the clock may start again within the file, which makes ``duration_seconds`` too short.
     """
@@ -170,21 +169,12 @@ class VideoInfo:
     pixel_aspect: float = 1.0
     num_audio_tracks: int = 0
     timecode: str | None = None
-    unread_streams: str | None = None
     may_jump: bool = False
 
     @property
     def stretch(self) -> float:
         """The factor of the width that makes the pixels square; 1 if they nearly are, or if the tag is absurd."""
         return self.pixel_aspect if 1.02 < max(self.pixel_aspect, 1 / self.pixel_aspect) <= 4 else 1.0
-
-    @property
-    def stream_notice(self) -> str | None:
-        """The warning about ``unread_streams``."""
-        return self.unread_streams and (
-            f"only one video stream is read, so stream {self.unread_streams} is left out; to use it, copy it into a "
-            "file of its own with ffmpeg -i VIDEO -map 0:NUMBER -c copy NEW.mp4"
-        )
 
 
 class AudioChunk(NamedTuple):

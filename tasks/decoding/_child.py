@@ -4,6 +4,7 @@
 
 ===============  ============================================================================
 ``probe``        return the properties of a video
+``streams``      return the indices of its further video streams
 ``video``        stream its frames, as far ahead as the shared memory allows
 ``audio``        stream the PCM samples of one of its audio tracks
 ``images``       return one image, mask, value range, page count or time per request
@@ -65,6 +66,7 @@ def warm_up() -> None:
             importlib.import_module(module.name)
     importlib.import_module("_strptime")
     Image.init()
+    Image.MAX_IMAGE_PIXELS = None  # ``DecodeLimits.max_frame_pixels`` takes its place
     picture = np.zeros((16, 16, 3), np.uint8)
     codecs.lookup("unicode_escape")  # for the error messages of libheif
     for file_format in {*FORMATS, *STACK_FORMATS} - {"HEIF"}:  # whose encoder would start threads before the fork
@@ -119,7 +121,9 @@ def _reader(job: dict[str, Any], limits: DecodeLimits, link: Link, board: Watche
     file = opened(job, link)
     head = file.read(HEAD_BYTES)
     file.seek(0)
-    return (StackReader if is_stack(head) else VideoReader)(file, job["name"], limits, board)
+    if is_stack(head) and job.get("stream") is None:
+        return StackReader(file, job["name"], limits, board, stated_rate=job.get("stated_rate"))
+    return VideoReader(file, job["name"], limits, board, stated_rate=job.get("stated_rate"), index=job.get("stream"))
 
 
 def _board(job: dict[str, Any]) -> WatchedBoard:
@@ -129,6 +133,11 @@ def _board(job: dict[str, Any]) -> WatchedBoard:
 def _probe(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     with _reader(job, limits, link, _board(job)) as video:
         link.channel.send({"header": asdict(video.header_with_first_frame())})
+
+
+def _streams(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
+    with VideoReader(opened(job, link), job["name"], limits) as video:
+        link.channel.send({"streams": video.further_streams()})
 
 
 def _video(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
@@ -152,7 +161,7 @@ def _stretched(image: NDArray[np.uint8], pixel_aspect: float) -> NDArray[np.uint
 
 
 def _audio(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    with VideoReader(opened(job, link), job["name"], limits) as video:
+    with VideoReader(opened(job, link), job["name"], limits, index=job.get("stream")) as video:
         for rate, position, samples, channel_mask in video.audio(job["track"]):
             link.reserve(_AUDIO_CHUNK_SAMPLES * samples[0].nbytes)
             for start in range(0, len(samples), _AUDIO_CHUNK_SAMPLES):
@@ -233,6 +242,7 @@ def _report_confinement(job: dict[str, Any], limits: DecodeLimits, link: Link) -
 
 _JOBS: dict[str, Callable[[dict[str, Any], DecodeLimits, Link], None]] = {
     "probe": _probe,
+    "streams": _streams,
     "video": _video,
     "audio": _audio,
     "images": _images,

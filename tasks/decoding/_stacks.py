@@ -41,10 +41,19 @@ def is_stack(head: bytes) -> bool:
 class StackReader:
     """A multi-frame image file that is open inside a ``with`` block. Has the interface of ``VideoReader``."""
 
-    def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits, board: Checkerboard | None = None) -> None:
+    def __init__(
+        self,
+        file: BinaryIO,
+        name: str,
+        limits: DecodeLimits,
+        board: Checkerboard | None = None,
+        *,
+        stated_rate: float | None = None,
+    ) -> None:
+        self._stated_rate = stated_rate
         self._name = name
         self._board = board or Checkerboard()
-        self._rate = image_frame_rate(limits)
+        self._rate = stated_rate or image_frame_rate(limits)
         self._limits = limits
         num_bytes = file.seek(0, io.SEEK_END)
         file.seek(0)
@@ -52,7 +61,7 @@ class StackReader:
         self._file = io.BytesIO(file.read()) if num_bytes <= limits.max_image_bytes else file
 
     def __enter__(self) -> StackReader:
-        with explained(self._name):
+        with explained(self._name, self._limits):
             self._picture = Image.open(self._file, formats=STACK_FORMATS)
             self._width, self._height = self._picture.size
             self._limits.check_frame_size(self._width, self._height, self._name)
@@ -76,7 +85,7 @@ class StackReader:
         thumbnail_side: int | None = None,
     ) -> Iterator[tuple[float, NDArray[np.uint8], bool]]:
         """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether it is damaged), as ``VideoReader``."""
-        with explained(self._name):
+        with explained(self._name, self._limits):
             levels = self._common_levels()
             shown = self._shown(levels, on_decoded)
             for seconds, image in shown if fps is None else resample(shown, fps):
@@ -85,8 +94,8 @@ class StackReader:
 
     def header_with_first_frame(self) -> VideoInfo:
         """Return size, length and rate."""
-        with explained(self._name):
-            timed = [(seconds, bool(picture.info.get("duration"))) for seconds, picture in self._timed()]
+        with explained(self._name, self._limits):
+            timed = [(seconds, bool(self._duration(picture))) for seconds, picture in self._timed()]
         times, have_durations = zip(*timed, strict=True)
         rate = (len(times) - 1) / times[-1] if any(have_durations[:-1]) else self._rate
         return VideoInfo(
@@ -125,4 +134,8 @@ class StackReader:
                 continue
             picture.load()
             yield seconds, picture
-            seconds += picture.info.get("duration", 0) / 1000 or 1 / self._rate
+            seconds += self._duration(picture) or 1 / self._rate
+
+    def _duration(self, picture: Image.Image) -> float:
+        """Return the seconds for which a frame is shown; 0 if the file does not say, or is overruled."""
+        return 0.0 if self._stated_rate else float(picture.info.get("duration", 0)) / 1000

@@ -7,8 +7,10 @@ cannot make it open another one. Only the few frames that the decoder needs are 
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import islice
 from typing import Any, BinaryIO
 
 import av
@@ -36,7 +38,13 @@ _HIGH_DEPTH_GREY = ("gray14", "gray16", "grayf32")
 """Pixel formats of thermal and scientific cameras, whose values cover only a part of the range."""
 _ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
 """WebM stores alpha as side data, which FFmpeg's default decoders ignore."""
-_STREAMS_LISTED = 8
+_NO_FOOTAGE = (
+    av.stream.Disposition.attached_pic
+    | av.stream.Disposition.timed_thumbnails
+    | av.stream.Disposition.still_image
+    | av.stream.Disposition.dependent
+)
+_MAX_SEARCHED_PACKETS = 2000  # a stream that has no second frame among these is a still image
 _MIN_SKIPPING_RATE = 10.0  # frames per second, from which the reference frames alone are enough for thumbnails
 _ASPECT_TOLERANCE = 0.02  # 854x480 and 640x360 are both 16:9
 
@@ -44,11 +52,24 @@ _ASPECT_TOLERANCE = 0.02  # 854x480 and 640x360 are both 16:9
 class VideoReader:
     """A video that is open inside a ``with`` block. ``name`` is used in messages.
 
+    ``index`` selects a stream other than the one that players show. ``stated_rate`` replaces the file's times.
+
     Entering the block and every method may raise FootageError: "not_video", "no_video_stream", "too_large" or
     "corrupt". Damage may be detected only after some frames were yielded.
     """
 
-    def __init__(self, file: BinaryIO, name: str, limits: DecodeLimits, board: Checkerboard | None = None) -> None:
+    def __init__(
+        self,
+        file: BinaryIO,
+        name: str,
+        limits: DecodeLimits,
+        board: Checkerboard | None = None,
+        *,
+        stated_rate: float | None = None,
+        index: int | None = None,
+    ) -> None:
+        self._stated_rate = stated_rate
+        self._index = index
         self._file = file
         self._board = board or Checkerboard()
         self._name = name
@@ -69,7 +90,8 @@ class VideoReader:
             self._decoder = self._video_decoder()
             self._declared_rate = self._demuxer.frame_rate(self._stream)
             assumed = self._limits.assumed_frame_rate if self._demuxer.is_raw else DEFAULT_FRAME_RATE
-            self._rate = self._declared_rate or assumed
+            self._rate = self._stated_rate or self._declared_rate or assumed
+            self._has_timestamps = self._demuxer.has_timestamps(self._stream) and not self._stated_rate
 
     def __exit__(self, *exception: object) -> None:
         self._resources.close()
@@ -94,7 +116,7 @@ class VideoReader:
             levels = self._levels(on_decoded)
             uses_alpha = self._uses_alpha(on_decoded)
             side = thumbnail_side if levels is None and not uses_alpha else None
-            if side and self._demuxer.has_timestamps(self._stream) and self._rate >= _MIN_SKIPPING_RATE:
+            if side and self._has_timestamps and self._rate >= _MIN_SKIPPING_RATE:
                 self._decoder.skip_frame = "NONREF"
             timed = self._timed(on_decoded, spans)
             frames = ((each.seconds, each) for each in (timed if side else deinterlaced(timed)))
@@ -149,29 +171,38 @@ class VideoReader:
             converter = _Converter(stream.codec_context)
             height, width, _ = converter.to_upright_rgb(first.frame).shape
         aspect = float(stream.sample_aspect_ratio or 1)
+        seconds = self._demuxer.declared_seconds(stream)
+        if self._stated_rate and seconds:
+            seconds *= (self._declared_rate or DEFAULT_FRAME_RATE) / self._stated_rate
         tagged = (stream, self._container, *self._container.streams)
         return VideoInfo(
             width=width,
             height=height,
             num_frames=num_frames,
-            frame_rate=self._rate if is_raw else self._declared_rate,
-            duration_seconds=self._demuxer.declared_seconds(stream),
-            is_rate_assumed=is_raw and self._declared_rate is None,
+            frame_rate=self._rate if is_raw or self._stated_rate else self._declared_rate,
+            duration_seconds=seconds,
+            is_rate_assumed=bool(self._stated_rate) or (is_raw and self._declared_rate is None),
             pixel_aspect=1 / aspect if converter.is_transposed else aspect,
             may_jump=self._demuxer.may_jump,
-            unread_streams=self._unread_streams(),
             num_audio_tracks=len(audio_streams(self._container)),
             timecode=next((timecode[:16] for each in tagged if (timecode := _tag(each, "timecode"))), None),
         )
 
-    def _unread_streams(self) -> str | None:
-        others = (each for each in self._container.streams.video if each.index != self._stream.index)
-        moving = (each for each in others if not each.disposition & av.stream.Disposition.attached_pic)
-        names = [f"{each.index} ({each.width}x{each.height})" for each in moving if each.codec_context]
-        return ", ".join(names[:_STREAMS_LISTED]) or None
+    def further_streams(self) -> list[int]:
+        """Return the indices of the other video streams that can be decoded and have more than one frame."""
+        streams = [each for each in self._container.streams.video if each.codec_context and each.width]
+        others = [each.index for each in streams if each.index != self._stream.index]
+        others = [index for index in others if not self._container.streams[index].disposition & _NO_FOOTAGE]
+        counts = Counter[int]()
+        with suppress(av.FFmpegError):
+            for packet in islice(self._container.demux(streams), _MAX_SEARCHED_PACKETS) if others else ():
+                counts[packet.stream.index] += packet.size > 0
+                if all(counts[index] > 1 for index in others):
+                    break
+        return [index for index in others if counts[index] > 1]
 
     def _video_stream(self) -> Any:
-        """Return the video stream that players show: the default one, else the largest.
+        """Return the selected video stream, or that which players show: the default one, else the largest.
 
         Cover art does not count, and a stream that ffmpeg can not decode comes last.
         """
@@ -181,6 +212,12 @@ class VideoReader:
             kinds = {"cover art" if stream.type == "video" else stream.type for stream in self._container.streams}
             others = ", ".join(sorted(kinds)) or "no streams"
             raise FootageError("no_video_stream", f"{self._name} holds {others}; expected a video stream")
+
+        if self._index is not None:
+            indices = ", ".join(str(stream.index) for stream in streams)
+            if not (streams := [stream for stream in streams if stream.index == self._index]):
+                got = f"{self._name} has no video stream {self._index}"
+                raise FootageError("no_video_stream", f"{got}; expected one of {indices}")
 
         def rank(stream: Any) -> tuple[bool, bool, int]:
             codec = stream.codec_context
@@ -209,7 +246,7 @@ class VideoReader:
         demuxer = self._demuxer
         rate = self._rate
         self._limits.check_length(stream.frames, demuxer.declared_seconds(stream) or 0.0, self._name)
-        has_timestamps = demuxer.has_timestamps(stream)
+        has_timestamps = self._has_timestamps
         start: float | None = None
         previous = -1.0 / rate
         number = 0

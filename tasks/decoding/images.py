@@ -150,7 +150,7 @@ def load_picture(
 
     Raises FootageError: "corrupt" when the bytes can not be decoded, "too_large" beyond the limit on pixels.
     """
-    with explained(name):
+    with explained(name, limits):
         picture = Image.open(io.BytesIO(data), formats=formats)
         limits.check_frame_size(picture.width, picture.height, name)
         picture.load()
@@ -158,11 +158,13 @@ def load_picture(
 
 
 @contextmanager
-def explained(name: str) -> Iterator[None]:
+def explained(name: str, limits: DecodeLimits) -> Iterator[None]:
     """Translate Pillow's errors for damaged or oversized files to FootageError."""
     try:
         yield
     except (Image.DecompressionBombError, Image.DecompressionBombWarning) as error:
-        raise FootageError("too_large", f"{name}: {error}") from error
+        raise FootageError(
+            "too_large", f"{name} is too large; {limits.expected('max_frame_pixels', 'pixels')}"
+        ) from error
     except (OSError, SyntaxError, ValueError, EOFError, RuntimeError) as error:
         raise FootageError("corrupt", f"{name} can not be decoded as an image: {error}") from error

@@ -4,63 +4,56 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from itertools import groupby
 
-from model.masks import Image
 from tasks.errors import FootageError
 from tasks.footage._discovery import Discovery, count_extensions
 from tasks.footage._files import base_name, list_images
 from tasks.footage._names import clip_names
+from tasks.footage._parts import range_of, range_uri, whole_uri
+from tasks.footage._scenes import MIN_CLIP_IMAGES, Run, are_frames, find_runs
 from tasks.footage._search import FootageItem, is_davis_sequence
-from tasks.footage._shots import show_same_scene
 from tasks.footage._stacks import ImageInspector, find_stacks
 
-_NUM_SAMPLED = 13  # consecutive images
 _SIDE_PX = 128
 _NUMBER = re.compile(r"\d+")
-
-# Fractions of the sampled images that must begin a new scene.
-_MIN_NEW_TO_SPLIT = 1 / 6  # people take a subject several times
-_MIN_NEW_TO_SKIP = 0.51  # with fewer, an ingest still finds motion between the cuts
+_NUM_SAMPLED_PAIRS = 12
+_MIN_NEW_TO_SKIP = 0.51  # of the sampled pairs, that begin a new scene; with fewer, an ingest still finds motion
 
 
 def find_albums(items: Iterable[FootageItem]) -> set[str]:
-    """Return the URIs of the image folders in which most images show a new scene, or have a new shape.
+    """Return the URIs of the image folders in which most images show a new scene, or have a new size.
 
     A folder that cannot be read, or has one image, is no album, so that decoding it reports the reason.
     """
     with ImageInspector() as inspector:
-        return {
-            item.uri
-            for item in filter(_may_be_album, items)
-            if _has_new_scenes(_images_of(item), item.within, inspector, _MIN_NEW_TO_SKIP)
-        }
+        return {item.uri for item in filter(_may_be_album, items) if _has_new_scenes(item, inspector)}
 
 
 def split_albums(found: Discovery) -> Discovery:
     """Return a discovery in which each photo of an album, and each one beside videos, is a clip of its own.
 
-    Its hint names the folders of images that remain one clip.
+    A long run of similar images among them is one clip. The hint names the images that are one clip.
     """
-    items = dict[str, FootageItem]()
-    beside = list[FootageItem]()
+    items = list[FootageItem]()
     with ImageInspector() as inspector:
         for item in found.items:
-            is_album = _may_be_album(item) and _are_photos(images := _images_of(item), item.within, inspector)
-            items |= {each.uri: each for each in (_photos(images, item.within) if is_album else [item])}
-        for images, within in found._beside_videos:
-            if len(images) <= _NUM_SAMPLED or _are_photos(images, within, inspector):  # or else a video's frames
-                beside += _photos(images, within)
-    items |= {each.uri: each for each in beside}
-    names = clip_names(items)
+            items += _split(item, inspector) if _may_be_album(item) else [item]
+        for folder, (images, within) in found._beside_videos.items():
+            items += _beside_videos(FootageItem(uri=folder, clip="", kind="frames", within=within), images, inspector)
+    unique = {item.uri: item for item in items}
+    names = clip_names(unique)
+    beside = count_extensions(uri for images, _ in found._beside_videos.values() for uri in images)
+    sequences = [uri for uri, item in unique.items() if item.kind == "frames" and not is_davis_sequence(uri)]
     return replace(
         found,
-        items=tuple(replace(item, clip=names[uri]) for uri, item in items.items()),
-        ignored_files=dict(Counter(found.ignored_files) - Counter(count_extensions(each.uri for each in beside))),
-        hint=found.hint or _sequence_hint([item.uri for item in items.values() if _may_be_album(item)]),
-        _beside_videos=(),
+        items=tuple(replace(item, clip=names[uri]) for uri, item in unique.items()),
+        ignored_files=dict(Counter(found.ignored_files) - Counter(beside)),
+        hint=found.hint or _sequence_hint(sequences),
+        _beside_videos={},
     )
 
 
@@ -74,7 +67,7 @@ def interleaved_series(item: FootageItem) -> list[str]:
 
 
 def _may_be_album(item: FootageItem) -> bool:
-    return item.kind == "frames" and not is_davis_sequence(item.uri)
+    return item.kind == "frames" and not is_davis_sequence(item.uri) and not range_of(item.uri)
 
 
 def _images_of(item: FootageItem) -> Sequence[str]:
@@ -89,33 +82,63 @@ def _photos(images: Sequence[str], within: str | None) -> list[FootageItem]:
     return [FootageItem(uri=uri, clip="", kind="video" if uri in stacks else "image", within=within) for uri in images]
 
 
-def _are_photos(images: Sequence[str], within: str | None, inspector: ImageInspector) -> bool:
-    """The frames of a clip are several, have numbers in their names, and show few scenes."""
-    num_unnumbered = sum(not _NUMBER.search(base_name(uri)) for uri in images)
-    if len(images) == 1 or 2 * num_unnumbered > len(images):
-        return True
-    return _has_new_scenes(images, within, inspector, _MIN_NEW_TO_SPLIT)
+def _split(folder: FootageItem, inspector: ImageInspector) -> list[FootageItem]:
+    images = _images_of(folder)
+    if len(images) == 1 or _are_unnumbered(images):
+        return _photos(images, folder.within)
+    runs = _runs(images, folder.within, inspector)
+    return [folder] if are_frames(runs) else _clips(folder, images, runs)
 
 
-def _has_new_scenes(images: Sequence[str], within: str | None, inspector: ImageInspector, min_fraction: float) -> bool:
-    """A scene that returns, as a trail camera's does by day and by night, counts once."""
-    sample = images[max(0, len(images) - _NUM_SAMPLED) // 2 :][:_NUM_SAMPLED]
-    scenes = list[Image]()  # the latest image of each, the most recent first
-    for uri in sample:
-        if (image := inspector.thumbnail(uri, within, _SIDE_PX)) is None:
-            continue
-        same = next((each for each in scenes if each.shape == image.shape and show_same_scene(each, image)), None)
-        scenes = [image, *(each for each in scenes if each is not same)]
-        if len(scenes) > 1 and len(scenes) - 1 >= min_fraction * (len(sample) - 1):
-            return True
-    return False
+def _beside_videos(folder: FootageItem, photos: Sequence[str], inspector: ImageInspector) -> Iterator[FootageItem]:
+    if len(photos) < MIN_CLIP_IMAGES or _are_unnumbered(photos) or not (listed := _images_of(folder)):
+        yield from _photos(photos, folder.within)
+        return
+    for is_photo, group in groupby(listed, set(photos).__contains__):  # a range must not include a video's thumbnail
+        if is_photo:
+            images = list(group)
+            yield from _clips(folder, images, _runs(images, folder.within, inspector))
 
 
-def _sequence_hint(folders: Sequence[str]) -> str | None:
-    if not folders:
+def _are_unnumbered(images: Sequence[str]) -> bool:
+    return 2 * sum(not _NUMBER.search(base_name(uri)) for uri in images) > len(images)
+
+
+def _runs(images: Sequence[str], within: str | None, inspector: ImageInspector) -> list[Run]:
+    return find_runs(lru_cache(64)(lambda at: inspector.thumbnail(images[at], within, _SIDE_PX)), len(images))
+
+
+def _clips(folder: FootageItem, images: Sequence[str], runs: Sequence[Run]) -> list[FootageItem]:
+    """Return a clip for each long run, and for each other image."""
+    items = list[FootageItem]()
+    for is_clip, group in groupby(runs, lambda run: len(run.positions) >= MIN_CLIP_IMAGES):
+        if is_clip:
+            ends = ((images[run.positions[0]], images[run.positions[-1]]) for run in group)
+            items += [replace(folder, uri=range_uri(folder.uri, *map(base_name, each))) for each in ends]
+        else:
+            items += _photos([images[at] for run in group for at in run.positions], folder.within)
+    return items
+
+
+def _has_new_scenes(folder: FootageItem, inspector: ImageInspector) -> bool:
+    """Compare neighbours at even steps across the folder. A scene that returns is not new."""
+    images = _images_of(folder)
+    if len(images) < 2:
+        return False
+    later = {1 + (len(images) - 2) * pair // (_NUM_SAMPLED_PAIRS - 1) for pair in range(_NUM_SAMPLED_PAIRS)}
+    sampled = sorted(later | {at - 1 for at in later})
+    runs = _runs([images[at] for at in sampled], folder.within, inspector)
+    first_images = {sampled[run.positions[0]] for run in runs if run.scene == run.positions[0]}
+    return len(first_images & later) >= _MIN_NEW_TO_SKIP * len(later)
+
+
+def _sequence_hint(sequences: Sequence[str]) -> str | None:
+    if not sequences:
         return None
-    others = f", and so are those of {len(folders) - 1} more" if len(folders) > 1 else ""
+    folder = whole_uri(sequences[0])
+    part = f" from {names[0]} to {names[1]}" if (names := range_of(sequences[0])) else ""
+    others = f", and so are those of {len(sequences) - 1} more" if len(sequences) > 1 else ""
     return (
-        f"the images of the folder {base_name(folders[0])} look alike, so they are one clip{others}: "
-        f"for a result per photo, name the files, as in '{folders[0]}/*'"
+        f"the images of the folder {base_name(folder)}{part} look alike, so they are one clip{others}: "
+        f"for a result per photo, name the files, as in '{folder}/*'"
     )

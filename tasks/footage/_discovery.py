@@ -9,6 +9,7 @@ The first rule that matches a source decides how it is read:
 - A folder of videos is searched recursively. Images next to videos are skipped; ``split_albums`` adds the photos
   among them.
 - A folder of images is one clip, with the files in natural order as its frames.
+- ``_parts.py`` has the URIs of one video stream of a file, and of a range of a folder's images.
 - Every match of a glob is read by these rules, but a matched file needs a known extension.
 
 A search skips and counts the project's own outputs, folders of thumbnails or deleted files (``_libraries.py``), and
@@ -25,7 +26,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tasks.credentials import conceal
-from tasks.errors import FootageError, InputError, Rejection, TransientStorageError, describe_unavailable
+from tasks.errors import FootageError, InputError, Rejection, TransientStorageError, describe_all, describe_unavailable
 from tasks.footage._files import (
     IMAGE_EXTENSIONS,
     extension,
@@ -37,7 +38,6 @@ from tasks.settings import Settings
 
 _logger = logging.getLogger(__name__)
 
-_MAX_REASONS = 3  # in one error message
 _EXPECTED = (
     "videos (.3gp, .avi, .mkv, .mov, .mp4, .mts, .webm and others), folders of videos, folders of frames "
     f"({', '.join(sorted(IMAGE_EXTENSIONS))}), a DAVIS root, a glob or an fsspec URI"
@@ -60,7 +60,8 @@ class Discovery:
     rejections: tuple[Rejection, ...] = ()
     ignored_files: Mapping[str, int] = field(default_factory=dict)
     hint: str | None = None
-    _beside_videos: Sequence[tuple[Sequence[str], str | None]] = ()  # by folder, with where their links must stay
+    _beside_videos: Mapping[str, tuple[Sequence[str], str | None]] = field(default_factory=dict)
+    """The photos beside videos by folder, with where their links must stay."""
 
 
 def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclude: Sequence[str] = ()) -> Discovery:
@@ -91,13 +92,11 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclud
     ignored_files = count_extensions(sorted(search.ignored_files))
     ignored_files |= Counter(search.skipped.values())
     if not search.items:
-        details = "; ".join(rejection.detail for rejection in rejections[:_MAX_REASONS])
-        details = details or f"there are only {search.skip_reasons}"
-        more = f"; and {len(rejections) - _MAX_REASONS} more" if len(rejections) > _MAX_REASONS else ""
+        details = describe_all([each.detail for each in rejections]) or f"there are only {search.skip_reasons}"
         if describe_unavailable(rejections):
-            raise TransientStorageError(f"no footage found: {details}{more}")
+            raise TransientStorageError(f"no footage found: {details}")
         are_streams = rejections and all(is_stream(rejection.source) for rejection in rejections)
-        raise InputError(f"no footage found: {details}{more}{'' if are_streams else f'. Expected {_EXPECTED}'}")
+        raise InputError(f"no footage found: {details}{'' if are_streams else f'. Expected {_EXPECTED}'}")
     names = clip_names(search.items)
     images = [(uri, item.within) for uri, item in search.items.items() if item.kind == "image"]
     stacks = find_stacks(images)  # multi-frame image files are treated as videos
@@ -106,7 +105,7 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclud
         for uri, item in search.items.items()
     )
     hint = _hint(images) if len(images) == len(items) else None
-    beside = tuple(search.beside_videos.values())
+    beside = search.beside_videos
     return Discovery(items=items, rejections=rejections, ignored_files=ignored_files, hint=hint, _beside_videos=beside)
 
 

@@ -22,6 +22,8 @@ from fsspec.utils import glob_translate
 
 from tasks.decoding import RAW_EXTENSIONS
 from tasks.errors import FootageError, Rejection, printable
+from tasks.footage._parts import range_of, whole_uri
+from tasks.limits import DecodeLimits
 from tasks.storage import fsspec_view, is_folder_missing, is_transient
 
 WILDCARDS = frozenset("*?[")
@@ -37,8 +39,8 @@ IMAGE_EXTENSIONS = frozenset({
     ".avif", ".bmp", ".heic", ".heif", ".hif", ".jfif", ".jpe", ".jpeg", ".jpg", ".png", ".tif", ".tiff", ".webp",
 })  # fmt: skip
 
-_FILESYSTEMS: WeakKeyDictionary[BinaryIO, Any] = WeakKeyDictionary()
-"""Keeps the file system of every open file alive: an archive is closed when its file system is garbage-collected."""
+_FILESYSTEMS: WeakKeyDictionary[BinaryIO, tuple[Any, str]] = WeakKeyDictionary()
+"""The file system and the path of every open file. An archive is closed when its file system is garbage-collected."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,7 +59,7 @@ class FolderListing:
 
 def base_name(uri: str) -> str:
     """Return the file name at the end of a path or URI, without the query of a web address."""
-    first = uri.partition("::")[0]
+    first = whole_uri(uri).partition("::")[0]
     return (urlsplit(first).path if is_web(first) else first).rstrip("/").rpartition("/")[2]  # pathlib is slow
 
 
@@ -173,19 +175,24 @@ def before_wildcards(pattern: str) -> str:
 
 
 def list_images(uri: str, within: str | None = None) -> tuple[str, ...]:
-    """Return the URIs of a folder's images in natural order.
+    """Return the URIs of a folder's images, or of a range of them, in natural order.
 
     Raises FootageError: "not_found" if there are none, "forbidden" if ``list_folder`` rejects one of them, because
     dropping a frame would silently change the clip.
     """
-    listing = list_folder(uri, within)
+    listing = list_folder(whole_uri(uri), within)
     for entry in listing.rejected:
-        if extension(entry.source) in IMAGE_EXTENSIONS:
+        if extension(entry.source) in IMAGE_EXTENSIONS and _is_in_range(entry.source, uri):
             raise FootageError("forbidden", entry.detail)
-    if not listing.images:
+    if not (images := tuple(image for image in listing.images if _is_in_range(image, uri))):
         expected = ", ".join(sorted(IMAGE_EXTENSIONS))
         raise FootageError("not_found", f"no images in {uri}: expected files ending in {expected}")
-    return tuple(listing.images)
+    return images
+
+
+def _is_in_range(image: str, folder: str) -> bool:
+    names = range_of(folder)
+    return names is None or natural_key(names[0]) <= natural_key(base_name(image)) <= natural_key(names[1])
 
 
 def open_footage(uri: str, within: str | None = None) -> BinaryIO:
@@ -195,7 +202,7 @@ def open_footage(uri: str, within: str | None = None) -> BinaryIO:
     ``within``. Both are checked on the open descriptor, so the file cannot be swapped between check and use.
     """
     try:
-        filesystem, path = fsspec_view(uri)
+        filesystem, path = fsspec_view(whole_uri(uri))
         if _is_local(filesystem):
             return _open_local(path, within)
         stream: BinaryIO = filesystem.open(path, "rb")
@@ -203,8 +210,20 @@ def open_footage(uri: str, within: str | None = None) -> BinaryIO:
         raise
     except Exception as error:
         raise unreadable(uri, error, "open") from error
-    _FILESYSTEMS[stream] = filesystem
+    _FILESYSTEMS[stream] = filesystem, path
     return stream
+
+
+def check_size(stream: BinaryIO, name: str, limits: DecodeLimits, *, is_image: bool = False) -> None:
+    """Raise FootageError if a file from ``open_footage`` is too large, without reading it. A server may not tell."""
+    num_bytes = None
+    with suppress(Exception):  # each file system has its own types; reading reports the cause
+        if stream in _FILESYSTEMS:
+            filesystem, path = _FILESYSTEMS[stream]
+            num_bytes = getattr(stream, "size", None) or filesystem.size(path)
+        else:
+            num_bytes = os.fstat(stream.fileno()).st_size
+    limits.check_bytes(num_bytes or 0, name, is_image=is_image)
 
 
 def storable(uri: str) -> str:

@@ -25,7 +25,8 @@ from tasks.decoding import AudioChunk, DecodeSession, Span, VideoInfo, resample
 from tasks.decoding._internal import IMAGE_FRAME_RATE, image_frame_rate
 from tasks.decoding.images import Levels, common_levels
 from tasks.errors import UNREAD_REASONS, FootageError, InputError
-from tasks.footage._files import base_name, list_images, open_footage, unreadable
+from tasks.footage._files import base_name, check_size, list_images, open_footage, unreadable
+from tasks.footage._parts import stream_of
 from tasks.footage._search import FootageItem
 from tasks.footage._seekable import seekable
 from tasks.limits import DecodeLimits
@@ -42,7 +43,7 @@ class DecodeOptions:
     Attributes:
         fps: Frames per second to keep, selected by timestamp; None keeps all.
         max_side: Frames with a longer side are downscaled to it; None keeps the size. Frames are never enlarged.
-        assumed_frame_rate: Replaces ``DecodeLimits.frame_rate``, the rate of footage that has none.
+        assumed_frame_rate: The true rate of the footage. It replaces the times that its files declare.
         spans: If any are given, only these sorted parts of a video are read.
         pixel_aspect: Stretches the width of a video by this factor, before ``max_side`` applies.
     """
@@ -68,7 +69,7 @@ class DecodeOptions:
     def limits(self, base: DecodeLimits | None = None) -> DecodeLimits:
         """Return ``base``, by default the limits of the settings, with ``assumed_frame_rate`` if that is given."""
         base = Settings().decode if base is None else base
-        return base if self.assumed_frame_rate is None else replace(base, frame_rate=self.assumed_frame_rate)
+        return base if self.assumed_frame_rate is None else base.with_rate(self.assumed_frame_rate)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -158,6 +159,25 @@ def probe(item: FootageItem, limits: DecodeLimits | None = None) -> VideoInfo:
     )
 
 
+def further_streams(item: FootageItem, limits: DecodeLimits) -> tuple[int, ...]:
+    """Return the indices of a file's video streams besides the one that players show, without cover art or thumbnails.
+
+    Raises FootageError only if the file cannot be read. Decoding reports what is wrong with its content.
+    """
+    if item.kind != "video" or stream_of(item.uri) is not None:
+        return ()
+    try:
+        with _video_session(item, limits, do="streams") as session:
+            try:
+                return tuple(map(int, session.answer()["streams"]))
+            except (KeyError, TypeError, ValueError) as error:
+                raise session.protocol_error(error) from error
+    except FootageError as error:
+        if error.reason in UNREAD_REASONS:
+            raise
+        return ()
+
+
 def _header(session: DecodeSession) -> VideoInfo:
     try:
         return VideoInfo(**session.answer()["header"])
@@ -168,6 +188,7 @@ def _header(session: DecodeSession) -> VideoInfo:
 @contextmanager
 def _video_session(item: FootageItem, limits: DecodeLimits, **job: object) -> Iterator[DecodeSession]:
     name = base_name(item.uri)
+    job |= {"stream": stream_of(item.uri), "stated_rate": limits.frame_rate if limits.replaces_times else None}
     with (
         seekable(open_footage(item.uri, item.within), limits, name) as file,
         DecodeSession({**job, "name": name}, limits, file) as session,
@@ -306,6 +327,7 @@ class _ImageDecoder:
     def _read(self, uri: str) -> bytes:
         """Read a whole file, but never more than the limit."""
         with open_footage(uri, self._within) as stream:
+            check_size(stream, base_name(uri), self._limits, is_image=True)
             try:
                 data = stream.read(self._limits.max_image_bytes + 1)
             except Exception as error:

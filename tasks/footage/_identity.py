@@ -13,14 +13,18 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import BinaryIO, Literal
 
 from fsspec.implementations.local import LocalFileSystem
 
 from tasks.errors import FootageError, InputError, TransientStorageError
 from tasks.footage._discovery import discover
-from tasks.footage._files import base_name, child_uri, is_web, list_images, open_footage, unreadable
+from tasks.footage._files import base_name, check_size, child_uri, is_web, list_images, open_footage, unreadable
+from tasks.footage._parts import stream_of, whole_uri
 from tasks.footage._search import FootageItem
+from tasks.limits import DecodeLimits
+from tasks.settings import Settings
 from tasks.storage import fsspec_view, read_digest
 
 
@@ -47,41 +51,54 @@ def video_id(item: FootageItem) -> str:
     return read_content(item).video_id
 
 
-def read_content(item: FootageItem) -> Content:
+def stream_id(file_id: str, index: int) -> str:
+    """Return the id of a further video stream of a file."""
+    return hashlib.sha256(f"{file_id} stream {index}".encode()).hexdigest()
+
+
+def read_content(item: FootageItem, limits: DecodeLimits | None = None) -> Content:
     """Read the footage once and return its id.
 
     The id of a video is what ``sha256sum`` prints. That of a folder is ``hash_frames`` over its frames and annotations,
-    the latter named ``annotation/<file>``. Raises FootageError when the footage is gone or can not be read to its end.
+    the latter named ``annotation/<file>``. Raises FootageError when the footage is gone or can not be read to its end,
+    and before reading a file that is larger than ``limits`` allow, by default those of the settings.
     """
     try:
-        return _content(item)
+        return _content(item, limits or Settings().decode)
     except FootageError:
         raise
     except Exception as error:  # a disk or a server failed in the middle
         raise unreadable(item.uri, error) from error
 
 
-def _content(item: FootageItem) -> Content:
-    if item.kind != "frames":
-        with open_footage(item.uri, item.within) as stream:
-            digest, num_bytes = read_digest(stream)
-        return Content(video_id=digest.hex(), num_bytes=num_bytes)
-    return hash_frames(_opened(files_of(item), item.within))
+def _content(item: FootageItem, limits: DecodeLimits) -> Content:
+    if item.kind == "frames":
+        return hash_frames(_opened(files_of(item), item.within, limits))
+    name = base_name(item.uri)
+    is_image = item.kind == "image"
+    with open_footage(item.uri, item.within) as stream:
+        check_size(stream, name, limits, is_image=is_image)
+        digest, num_bytes = read_digest(stream, partial(limits.check_bytes, name=name, is_image=is_image))
+    index = stream_of(item.uri)
+    return Content(video_id=digest.hex() if index is None else stream_id(digest.hex(), index), num_bytes=num_bytes)
 
 
 def files_of(item: FootageItem) -> list[tuple[str, str]]:
     """Return (name, URI) of all files that the id of a clip covers."""
     if item.kind != "frames":
-        return [(base_name(item.uri), item.uri)]
+        return [(base_name(item.uri), whole_uri(item.uri))]
     files = [(base_name(uri), uri) for uri in list_images(item.uri, item.within)]
     if item.annotation_uri is not None:
         files += [(f"annotation/{base_name(uri)}", uri) for uri in list_images(item.annotation_uri, item.within)]
     return files
 
 
-def _opened(files: Iterable[tuple[str, str]], within: str | None) -> Iterable[tuple[str, BinaryIO]]:
+def _opened(
+    files: Iterable[tuple[str, str]], within: str | None, limits: DecodeLimits
+) -> Iterable[tuple[str, BinaryIO]]:
     for name, uri in files:
         with open_footage(uri, within) as stream:
+            check_size(stream, name, limits, is_image=True)
             yield name, stream
 
 
@@ -146,7 +163,7 @@ def _listed_stamps(item: FootageItem, fresh: bool) -> dict[str, str | None]:
     """Return the stamps of a remote folder's files by URI, from its listing instead of one request per frame."""
     stamps: dict[str, str | None] = {}
     if item.kind == "frames" and "://" in item.uri and "::" not in item.uri:
-        for folder in filter(None, (item.uri, item.annotation_uri)):
+        for folder in filter(None, (whole_uri(item.uri), item.annotation_uri)):
             stamps |= _folder_stamps(folder, fresh)
     return stamps
 

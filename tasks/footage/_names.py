@@ -11,6 +11,7 @@ from pathlib import PurePosixPath
 
 from tasks.credentials import reveal
 from tasks.footage._files import IMAGE_EXTENSIONS, VIDEO_EXTENSIONS, base_name, extension
+from tasks.footage._parts import range_of, stream_of, whole_uri
 
 MAX_CLIP_NAME_BYTES = 120
 """File systems allow 255 bytes for a name; this leaves room for a prefix and an extension."""
@@ -43,7 +44,7 @@ def _longer_names(uri: str) -> tuple[str, ...]:
     folders = [part for part in PurePosixPath(uri).parent.parts if part.strip("/") and not part.endswith(":")]
     stem = _stem(uri)
     longer = ["_".join([*folders[len(folders) - count :], stem]) for count in range(len(folders) + 1)]
-    longer.append(base_name(uri).replace(".", "_"))
+    longer.append(base_name(uri).replace(".", "_") + _part_name(uri))
     readable = [_safe(name) for name in longer if len(name.encode()) <= MAX_CLIP_NAME_BYTES]
     return tuple(dict.fromkeys([*readable, _hashed_name(uri)]))
 
@@ -54,7 +55,14 @@ def _name_with_folder(uri: str) -> str:
 
 def _stem(uri: str) -> str:
     name = base_name(uri)
-    return name.rpartition(".")[0] if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
+    stem = name.rpartition(".")[0] if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
+    return stem + _part_name(uri)
+
+
+def _part_name(uri: str) -> str:
+    if uri == whole_uri(uri):
+        return ""
+    return f"_{_stem(names[0])}" if (names := range_of(uri)) else f"_stream{stream_of(uri)}"
 
 
 def _hashed_name(uri: str) -> str:

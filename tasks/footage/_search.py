@@ -35,6 +35,7 @@ from tasks.footage._libraries import (
     matches,
     photos_beside,
 )
+from tasks.footage._parts import range_of, whole_uri
 from tasks.storage import fsspec_view, location
 
 FootageKind = Literal["video", "frames", "image"]
@@ -135,16 +136,20 @@ class Search:
         self.rejections.append(Rejection(source=storable(source), reason=error.reason, detail=error.detail))
 
     def _scan_uri(self, uri: str, source: str) -> None:
-        filesystem, path = fsspec_view(uri)
+        filesystem, path = fsspec_view(whole_uri(uri))
         filesystem.invalidate_cache()  # a long-lived process must see files that were added since its last listing
         self._within = None
+        if self._skips(uri):
+            return
         if is_web(uri):
             _require_page(filesystem, path)
             self._add_file(uri)
         elif filesystem.exists(path):
             if filesystem.isdir(path):
-                self._within = None if self._follow_links else _dataset_root(uri)
-                if not self._walk(uri, frozenset()):
+                self._within = None if self._follow_links else _dataset_root(whole_uri(uri))
+                if range_of(uri):
+                    self._add(FootageItem(uri=uri, clip="", kind="frames"))
+                elif not self._walk(uri, frozenset()):
                     but = f", only {self.skip_reasons}" if self.skipped else ""
                     raise FootageError("not_found", f"the folder {source} has no videos and no images{but}")
             elif self._is_own(uri):
@@ -179,7 +184,7 @@ class Search:
 
     def _skips(self, uri: str, is_folder: bool = False) -> bool:
         """Return whether a file or folder is skipped for its name, and record that."""
-        if self._exclude and matches(uri, self._exclude):
+        if self._exclude and matches(whole_uri(uri), self._exclude):
             self.skipped[uri] = EXCLUDED
         elif is_folder and is_housekeeping(uri):
             self.skipped[uri] = HOUSEKEEPING
@@ -228,7 +233,8 @@ class Search:
         if DAVIS_FRAMES in by_name:
             return self._walk(self._davis_frames(by_name[DAVIS_FRAMES]), parents)
         videos = [video for video in listing.videos if not self._skips(video)]
-        is_clip = not listing.videos and not all(matches(image, self._exclude) for image in listing.images)
+        wanted = [image for image in listing.images if not matches(image, self._exclude)]
+        is_clip = not listing.videos and bool(wanted)
         # a rejected file among frames rejects the whole clip later, when the clip is hashed
         rejected = [
             entry for entry in listing.rejected if not (is_clip and extension(entry.source) in IMAGE_EXTENSIONS)
@@ -236,11 +242,14 @@ class Search:
         self.rejections += [entry for entry in rejected if not self._skips(entry.source, is_folder=True)]
         self.ignored_files.update(listing.others, () if is_clip else listing.images)
         if listing.videos:
-            wanted = [image for image in listing.images if not matches(image, self._exclude)]
             self.beside_videos[uri] = photos_beside(listing.videos, wanted), self._within
         for video in videos:
             self._add_file(video)
-        if is_clip:
+        if is_clip and len(wanted) < len(listing.images):
+            got = f"--exclude matches {len(listing.images) - len(wanted)} of the {len(listing.images)} images in {uri}"
+            advice = "expected all or none, because a folder of frames is one clip: move those to another folder"
+            self.reject(uri, FootageError("forbidden", f"{got}; {advice}"))
+        elif is_clip:
             self._add(FootageItem(uri=uri, clip="", kind="frames", annotation_uri=self._annotations_beside(uri)))
         folders = [folder for folder in listing.folders if not self._skips(folder, is_folder=True)]
         num_inside = sum(self._walk_inside(folder, parents) for folder in folders)

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import BinaryIO
 
 from tasks.errors import FootageError
-from tasks.footage._files import unreadable
+from tasks.footage._files import check_size, unreadable
 from tasks.limits import DecodeLimits
 
 _CHUNK_BYTES = 1 << 20
@@ -19,6 +19,7 @@ _CHUNK_BYTES = 1 << 20
 def seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[BinaryIO]:
     """Yield the stream itself, or a temporary copy if its server does not support range requests."""
     with stream:
+        check_size(stream, name, limits)
         if _can_seek(stream):
             yield stream
             return

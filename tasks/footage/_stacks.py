@@ -6,13 +6,13 @@ import io
 import re
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
-from typing import Any, BinaryIO, Literal
+from typing import Any, BinaryIO, Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from tasks.decoding import DecodeSession
-from tasks.footage._files import base_name, extension, natural_key, open_footage
+from tasks.footage._files import base_name, check_size, extension, natural_key, open_footage
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 
@@ -23,6 +23,13 @@ _SMALL_SIDE = 32
 
 File = tuple[str, str | None]
 """A URI, and the folder that its links must stay in."""
+
+
+class Thumbnail(NamedTuple):
+    """A small copy of an image, uint8 [h, w, 3], and the height and width of the image itself."""
+
+    image: NDArray[np.uint8]
+    size: tuple[int, ...]
 
 
 def find_stacks(files: Iterable[File]) -> set[str]:
@@ -43,9 +50,10 @@ def folder_of_frames(files: Sequence[File]) -> str | None:
         return None
     with ImageInspector() as inspector:
         first, second = (inspector.thumbnail(*file) for file in files[:2])
-    if first is None or second is None or first.shape != second.shape:
+    if first is None or second is None or first.size != second.size:
         return None
-    return _folder(files[0][0]) if np.abs(first.astype(int) - second).mean() < _MAX_FRAME_DIFFERENCE else None
+    difference = np.abs(first.image.astype(int) - second.image).mean()
+    return _folder(files[0][0]) if difference < _MAX_FRAME_DIFFERENCE else None
 
 
 def _folder(uri: str) -> str:
@@ -95,19 +103,21 @@ class ImageInspector:
                 self.__exit__()
                 return None
 
-    def thumbnail(self, uri: str, within: str | None, max_side_px: int = _SMALL_SIDE) -> NDArray[np.uint8] | None:
+    def thumbnail(self, uri: str, within: str | None, max_side_px: int = _SMALL_SIDE) -> Thumbnail | None:
         """Return a thumbnail of an image; None if it cannot be decoded."""
         request = {"want": "picture", "max_side": max_side_px, "levels": None}
         try:
             with open_footage(uri, within) as stream:
+                check_size(stream, uri, self._limits, is_image=True)
                 message = self._ask(request, uri, stream)
                 assert self._session is not None, "_ask starts it"
-                return self._session.picture(message)
+                return Thumbnail(self._session.picture(message), tuple(message["size"]))
         except Exception:
             self.__exit__()
             return None
 
     def _ask(self, request: dict[str, Any], uri: str, stream: BinaryIO) -> dict[str, Any]:
+        check_size(stream, uri, self._limits)
         self._session = self._session or DecodeSession({"do": "images", "name": base_name(uri)}, self._limits)
         try:
             num_bytes = stream.seek(0, io.SEEK_END)

@@ -1,6 +1,6 @@
 """The times at which the images of a folder or a TIFF stack were taken.
 
-They are used for measurements only. Such a clip still plays at a video's rate, since a time lapse may span months.
+They are used for measurements and durations only. The clip still plays at a video's rate, since it may span months.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from tasks.footage._frames import Frame
 from tasks.footage._search import FootageItem, FootageKind
 from tasks.footage._stacks import ImageInspector
 from tasks.limits import DecodeLimits
+
+_SAME_SECOND = 0.5  # between photos whose times are equal, since most cameras write whole seconds
 
 Clock = Callable[[Frame], float]
 """Returns the seconds from a clip's first frame to a frame."""
@@ -31,18 +33,35 @@ def is_image_sequence(kind: FootageKind, uri: str) -> bool:
 
 def capture_clock(item: FootageItem, limits: DecodeLimits) -> Clock | None:
     """Return the clock by which a sequence was recorded; None if its files have none, or the user states a rate."""
+    times = _capture_times(item, limits)
+    return None if times is None else lambda frame: times(_position(frame))
+
+
+def frame_durations(item: FootageItem, limits: DecodeLimits, num_frames: int) -> tuple[float, ...] | None:
+    """Return the seconds that each frame of a sequence stands for; None without a ``capture_clock``.
+
+    That is the shorter of the steps to its neighbours, so that the pause between two bursts counts for no frame.
+    """
+    if num_frames < 2 or (times := _capture_times(item, limits)) is None:
+        return None
+    steps = [times(later) - times(later - 1) or _SAME_SECOND for later in range(1, num_frames)]
+    return tuple(map(min, pairwise([steps[0], *steps, steps[-1]])))
+
+
+def _capture_times(item: FootageItem, limits: DecodeLimits) -> Callable[[int], float] | None:
+    """Return a function from the position of an image to its seconds since the first."""
     if limits.frame_rate is not None or not is_image_sequence(item.kind, item.uri):
         return None
     with ImageInspector() as inspector:
         if item.kind == "video":
             interval = inspector.seconds("interval", item.uri, item.within)
-            return None if interval is None else lambda frame: interval * _position(frame)
+            return None if interval is None else lambda position: interval * position
         images = list_images(item.uri, item.within)
         asked = (inspector.seconds("time", uri, item.within) for uri in images)
         times = list(filter(None, takewhile(bool, asked)))
     if len(times) < len(images) or not are_frame_times(times):
         return None
-    return lambda frame: times[_position(frame)] - times[0]
+    return lambda position: times[position] - times[0]
 
 
 def are_frame_times(times: Sequence[float]) -> bool:

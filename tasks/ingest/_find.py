@@ -28,7 +28,8 @@ from fsspec.utils import glob_translate
 from tasks.dataset import StoredVideo
 from tasks.errors import FootageError, InputError, Rejection, StorageError, describe_unavailable
 from tasks.footage import ALBUMS, INTERLEAVED, FootageItem, discover, find_albums, interleaved_series, source_uri
-from tasks.ingest._hashes import HashCache
+from tasks.footage._internal import whole_uri
+from tasks.ingest._hashes import HashCache, Hashed
 from tasks.ingest._identify import identify
 from tasks.ingest._plan import WantedVideo
 from tasks.settings import Settings
@@ -67,7 +68,7 @@ def find_footage(
     Folders that were hashed before, or that ``read_stored`` returns, are not tested for being photo albums.
     If ``settings`` name a cluster, its workers read the footage.
     """
-    identified: dict[str, WantedVideo] = {}
+    identified: dict[str, Hashed] = {}
 
     def look() -> Found:
         found = discover(sources, exclude=exclude)
@@ -84,9 +85,9 @@ def find_footage(
         left = [item for item in found.items if item.uri not in identified]
         numbers = count(len(found.items) - len(left) + 1)
 
-        def take(result: WantedVideo | Rejection) -> None:
-            if isinstance(result, WantedVideo):
-                identified[result.item.uri] = result
+        def take(result: Hashed | Rejection) -> None:
+            if isinstance(result, Hashed):
+                identified[result.video.item.uri] = result
             else:
                 rejections.append(result)
             if on_progress:
@@ -95,8 +96,9 @@ def find_footage(
         identify(left, hashes, take, settings)
         hashes.save()
         pairs = ((identified[item.uri], item) for item in found.items if item.uri in identified)
-        named = (video if video.item is item else replace(video, item=item) for video, item in pairs)
-        return Found(wanted=tuple(named), rejections=tuple(rejections), ignored_files=found.ignored_files)
+        named = (each._replace(video=replace(each.video, item=item)) for each, item in pairs)
+        wanted = {video.item.uri: video for each in named for video in each.videos}
+        return Found(wanted=tuple(wanted.values()), rejections=tuple(rejections), ignored_files=found.ignored_files)
 
     return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()
 
@@ -126,6 +128,8 @@ def missing_sources(
     candidates = sources_to_look_for(sources, wanted, present)
     with ThreadPoolExecutor(_LOOKUP_THREADS) as threads:
         gone = set(compress(candidates, threads.map(_is_gone, candidates)))
+    found = {video.item.uri for video in wanted}
+    gone |= {source for source in candidates if whole_uri(source) in found}  # a stream that its file no longer has
     wanted_ids = {video.video_id for video in wanted}
     moved = {video.source for video in present if video.video_id in wanted_ids}
     empty_ancestor = cache(_empty_ancestor)
@@ -185,7 +189,7 @@ def _lies_under(root: str) -> Callable[[str], bool]:
 
 def _is_gone(source: str) -> bool:
     try:
-        filesystem, path = fsspec_view(source)
+        filesystem, path = fsspec_view(whole_uri(source))
         filesystem.info(path)
     except FileNotFoundError:
         return True

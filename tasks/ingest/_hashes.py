@@ -10,6 +10,7 @@ import hashlib
 import logging
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -17,7 +18,9 @@ import pyarrow.parquet as pq
 
 from tasks.errors import FootageError, Rejection, StorageError
 from tasks.footage import FootageItem, read_content, stamp_of, stamps_of
+from tasks.footage._internal import further_streams, stream_id, stream_item
 from tasks.ingest._plan import WantedVideo
+from tasks.limits import DecodeLimits
 from tasks.storage import location
 
 _logger = logging.getLogger(__name__)
@@ -26,6 +29,7 @@ FILE_NAME = "source_hashes.v1.parquet"
 """The format's number is in the name, so that no release overwrites the file of another."""
 
 _COLUMNS = ("source_sha256", "stamp", "video_id", "num_bytes")  # a URI itself may hold secrets
+_STREAMS = "streams"  # a column that earlier releases neither write nor read
 _SAVE_EVERY_SECONDS = 300.0  # the most hashing that a kill can lose
 
 
@@ -34,21 +38,47 @@ def _key(uri: str) -> str:
 
 
 class Hashed(NamedTuple):
-    """Footage that was read. ``is_stable`` says that its stamp was the same before and afterwards."""
+    """Footage that was read, with the indices of its further video streams.
+
+    ``is_stable`` says that its stamp was the same before and afterwards.
+    """
 
     video: WantedVideo
-    is_stable: bool
+    streams: tuple[int, ...]
+    is_stable: bool = True
+
+    @property
+    def videos(self) -> list[WantedVideo]:
+        """One for each video stream."""
+        file = self.video
+        further = ((stream_item(file.item, index), stream_id(file.video_id, index)) for index in self.streams)
+        return [file, *(replace(file, item=item, video_id=video_id) for item, video_id in further)]
 
 
-def hash_footage(item: FootageItem) -> Hashed | Rejection:
-    """Read and hash footage."""
-    stamp = stamp_of(item)
+Unread = FootageItem | WantedVideo
+"""Footage that is new or has changed, or that an earlier release has hashed without listing its streams."""
+
+
+def item_of(footage: Unread) -> FootageItem:
+    """Return the file or folder."""
+    return footage.item if isinstance(footage, WantedVideo) else footage
+
+
+def hash_footage(footage: Unread, limits: DecodeLimits) -> Hashed | Rejection:
+    """Hash footage, unless its hash is known, and list its streams."""
+    item = item_of(footage)
     try:
-        content = read_content(item)
+        video = footage if isinstance(footage, WantedVideo) else _hashed(item, limits)
+        streams = further_streams(item, limits)
     except FootageError as error:
         return Rejection(source=item.uri, stage="hash", reason=error.reason, detail=error.detail)
-    video = WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
-    return Hashed(video, is_stable=stamp == stamp_of(item, fresh=True))
+    return Hashed(video, streams, is_stable=video.stamp == stamp_of(item, fresh=True))
+
+
+def _hashed(item: FootageItem, limits: DecodeLimits) -> WantedVideo:
+    stamp = stamp_of(item)
+    content = read_content(item, limits)
+    return WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
 
 
 class HashCache:
@@ -64,21 +94,22 @@ class HashCache:
     def __contains__(self, uri: str) -> bool:
         return _key(uri) in self._entries
 
-    def look_up(self, items: Sequence[FootageItem]) -> list[WantedVideo | FootageItem]:
+    def look_up(self, items: Sequence[FootageItem]) -> list[Hashed | Unread]:
         """Return footage of one folder: with its id if it is unchanged since it was hashed, otherwise as it is."""
         known = [item for item in items if item.uri in self]
-        unchanged = {}
+        unchanged: dict[str, Hashed | Unread] = {}
         for item, stamp in zip(known, stamps_of(known) if known else (), strict=True):
-            hashed_stamp, video_id, num_bytes = self._entries[_key(item.uri)]
+            hashed_stamp, video_id, num_bytes, streams = self._entries[_key(item.uri)]
             if stamp == hashed_stamp:
-                unchanged[item.uri] = WantedVideo(item=item, video_id=video_id, num_bytes=num_bytes, stamp=hashed_stamp)
+                video = WantedVideo(item=item, video_id=video_id, num_bytes=num_bytes, stamp=hashed_stamp)
+                unchanged[item.uri] = video if streams is None else Hashed(video, tuple(streams))
         return [unchanged.get(item.uri, item) for item in items]
 
     def add(self, hashed: Hashed) -> None:
         """Remember a hash, unless the footage changed while it was read."""
         video = hashed.video
         if hashed.is_stable and video.stamp is not None:
-            self._entries[_key(video.item.uri)] = (video.stamp, video.video_id, video.num_bytes)
+            self._entries[_key(video.item.uri)] = (video.stamp, video.video_id, video.num_bytes, hashed.streams)
             self._is_saved = False
             if time.monotonic() - self._saved_at > _SAVE_EVERY_SECONDS:
                 self.save()
@@ -89,7 +120,7 @@ class HashCache:
             return
         columns = [self._entries, *zip(*self._entries.values(), strict=True)]
         stream = pa.BufferOutputStream()
-        table = pa.table([list(column) for column in columns], names=list(_COLUMNS))
+        table = pa.table([list(column) for column in columns], names=[*_COLUMNS, _STREAMS])
         pq.write_table(table, stream, compression="zstd", write_page_checksum=True)
         try:
             self._file.write_bytes(stream.getvalue().to_pybytes())
@@ -98,14 +129,15 @@ class HashCache:
             _logger.warning("the next ingest may hash this footage again: %s", error)
         self._saved_at = time.monotonic()
 
-    def _load(self) -> dict[str, tuple[str, str, int]]:
+    def _load(self) -> dict[str, tuple[str, str, int, Sequence[int] | None]]:
         if not self._file.exists():
             return {}
         content = pa.BufferReader(self._file.read_bytes())
         try:
             table = pq.ParquetFile(content, page_checksum_verification=True).read(use_threads=False)
             sources, *values = (table[name].to_pylist() for name in _COLUMNS)
+            streams = table[_STREAMS].to_pylist() if _STREAMS in table.column_names else [None] * len(table)
         except (pa.ArrowException, OSError, KeyError) as error:
             _logger.warning("all footage is hashed again, because %s is damaged: %s", self._file.uri, error)
             return {}
-        return dict(zip(sources, zip(*values, strict=True), strict=True))
+        return dict(zip(sources, zip(*values, streams, strict=True), strict=True))

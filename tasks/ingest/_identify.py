@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import chain, groupby
 
 from tasks.compute import mapped
@@ -12,8 +13,8 @@ from tasks.compute.pool import PoolResult, run_pool
 from tasks.compute.shares import Needs
 from tasks.errors import Rejection
 from tasks.footage import FootageItem
-from tasks.ingest._hashes import HashCache, Hashed, hash_footage
-from tasks.ingest._plan import WantedVideo
+from tasks.ingest._hashes import HashCache, Hashed, Unread, hash_footage, item_of
+from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 
 _THREADS = 8
@@ -27,7 +28,7 @@ OnHashed = Callable[[Hashed | Rejection], None]
 def identify(
     items: Sequence[FootageItem],
     hashes: HashCache,
-    on_result: Callable[[WantedVideo | Rejection], None],
+    on_result: OnHashed,
     settings: Settings | None,
 ) -> None:
     """Call ``on_result`` once for each item, in any order."""
@@ -35,20 +36,20 @@ def identify(
     def take(result: Hashed | Rejection) -> None:
         if isinstance(result, Hashed):
             hashes.add(result)
-        on_result(result.video if isinstance(result, Hashed) else result)
+        on_result(result)
 
     unknown = []
     folders = (list(group) for _, group in groupby(items, _listed_folder))
     is_local = all(item.uri.startswith("/") for item in items)
     for each in chain.from_iterable(mapped(hashes.look_up, folders, 1 if is_local else _THREADS)):
-        if isinstance(each, WantedVideo):
+        if isinstance(each, Hashed):
             on_result(each)
         else:
             unknown.append(each)
     if unknown and settings and settings.ray_address and settings.ingest_actors != 0:
         _hash_on_workers(unknown, take, settings)
     else:
-        for result in mapped(hash_footage, unknown, _THREADS):
+        for result in mapped(partial(hash_footage, limits=(settings or Settings()).decode), unknown, _THREADS):
             take(result)
 
 
@@ -57,20 +58,24 @@ def _listed_folder(item: FootageItem) -> str:
     return item.uri if is_alone else item.uri.rpartition("/")[0]
 
 
-def _hash_on_workers(items: Sequence[FootageItem], on_hashed: OnHashed, settings: Settings) -> None:
-    def take(result: PoolResult[Sequence[FootageItem]]) -> None:
+def _hash_on_workers(items: Sequence[Unread], on_hashed: OnHashed, settings: Settings) -> None:
+    def take(result: PoolResult[Sequence[Unread]]) -> None:
         detail = f"the worker that read it failed: {result.error!r}"
-        failed = (Rejection(source=item.uri, stage="hash", reason="unavailable", detail=detail) for item in result.item)
+        uris = (item_of(each).uri for each in result.item)
+        failed = (Rejection(source=uri, stage="hash", reason="unavailable", detail=detail) for uri in uris)
         for each in result.value if result.status == "done" else failed:
             on_hashed(each)
 
     batches = [items[start : start + _THREADS] for start in range(0, len(items), _THREADS)]
-    reads = {"the footage": (item.uri for item in items)}
+    reads = {"the footage": (item_of(each).uri for each in items)}
     with ray_session(settings):
         share = replace(resources(_NEEDS, len(batches), settings), purpose="hashing")
-        run_pool(_HashWorker, (), batches, resources=share, on_result=take, reads=reads)
+        run_pool(_HashWorker, (settings.decode,), batches, resources=share, on_result=take, reads=reads)
 
 
 class _HashWorker:
-    def run(self, items: Sequence[FootageItem]) -> list[Hashed | Rejection]:
-        return list(mapped(hash_footage, items, _THREADS))
+    def __init__(self, limits: DecodeLimits) -> None:
+        self._limits = limits
+
+    def run(self, items: Sequence[Unread]) -> list[Hashed | Rejection]:
+        return list(mapped(partial(hash_footage, limits=self._limits), items, _THREADS))

@@ -41,6 +41,7 @@ from tasks.dataset.rows import StoredRow, read_shard_rows
 from tasks.errors import DatasetError, InputError, StorageError
 from tasks.inspection._detection import DEFAULT_MAX_FRAMES, DETECTION_FORMATS, select_frames, write_detection
 from tasks.inspection._visit import Progress, no_progress, visit
+from tasks.local_paths import hide_path
 from tasks.release import VERSION, refuse_newer
 from tasks.storage import Location, hash_bytes, prove_writable
 
@@ -124,7 +125,7 @@ def _export_clips(
     clips = [[clip.clip, *clip.key, clip.num_frames] for clip in snapshot.clips]
     plan = {
         "format": output,
-        "dataset": snapshot.uri,
+        "dataset": hide_path(snapshot.uri),
         "version": snapshot.version,
         "gaps": list(taken),
         "clips_sha256": hash_bytes(json.dumps(clips).encode()),
@@ -153,7 +154,7 @@ def _export_detection(
     names = [f"{split}/{frame.name}" for split, frames in selection.splits.items() for frame in frames]
     plan = {
         "format": output,
-        "dataset": snapshot.uri,
+        "dataset": hide_path(snapshot.uri),
         "version": snapshot.version,
         "masks": _hash_masks(snapshot),
         "selection": hash_bytes(json.dumps(names).encode()),
@@ -212,6 +213,7 @@ def _store_or_check_plan(target: Location, plan: dict[str, Any]) -> None:
         file.write_bytes(json.dumps({**plan, "plan_format": 1, "release": VERSION}, indent=1).encode())
         return
     there = json.loads(file.read_bytes())
+    there["dataset"] = hide_path(str(there.get("dataset")))  # earlier releases stored its folder
     refuse_newer(there.get("plan_format", 1), 1, file.uri, there.get("release"))
     if differing := [key for key in plan if there.get(key) != plan[key]]:
         raise StorageError(
@@ -285,7 +287,7 @@ def _sample_files(clip: StoredClip, row: StoredRow, gaps: Sequence[int]) -> Iter
         "video_id": clip.video_id,
         "shot": clip.shot,
         "recipe_hash": clip.recipe_hash,
-        "source": clip.source,
+        "source": hide_path(clip.source),
         "width": clip.width,
         "height": clip.height,
         "flow_estimator": clip.recipe.flow_estimator,

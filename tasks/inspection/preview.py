@@ -18,6 +18,7 @@ from tasks.dataset.masks import read_objects, with_masks
 from tasks.dataset.rows import read_rows, time_range
 from tasks.errors import DatasetError
 from tasks.inspection._visit import Progress, no_progress, visit
+from tasks.local_paths import without_folder
 from tasks.storage import Location
 from tasks.text import clock_time
 from tasks.visualisation.pages import data_uri, render
@@ -63,7 +64,7 @@ def write_preview(
     clips = spread(snapshot.clips, max_clips)
     html = render(
         "preview.html",
-        title=f"{snapshot.uri} version {snapshot.version}",
+        title=f"{without_folder(snapshot.uri)} version {snapshot.version}",
         snapshot=snapshot,
         clips=list(visit(partial(_preview, with_masks(snapshot)), clips, on_progress, lambda clip: clip.clip)),
         num_videos=len(snapshot.videos),

@@ -26,6 +26,7 @@ from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, dataset_exist
 from tasks.dataset.rows import read_rows
 from tasks.errors import DatasetError, GwmError, InputError, ModelNotFoundError, StorageError
 from tasks.footage import check_source
+from tasks.local_paths import is_hidden
 from tasks.registry import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance, read_chunk
 from tasks.settings import Settings
@@ -80,6 +81,8 @@ def trace(target: str, settings: Settings, *, version: int | None = None) -> Tra
     A frame is looked up in dataset ``version``, by default the newest. Raises InputError for any other target and for a
     mask without provenance, DatasetError for a missing frame, and ModelNotFoundError for a missing model.
     """
+    if version is not None and (target.startswith(("models:/", "runs:/")) or not _FRAME.fullmatch(target)):
+        raise InputError(f"version={version} with {target}: expected a frame, DATASET/CLIP/INDEX; leave it out")
     if target.startswith(("models:/", "runs:/")):
         return _trace_model(target, settings)
     place = model_location(target)
@@ -180,6 +183,8 @@ def _trace_frame(snapshot: DatasetSnapshot, clip: StoredClip, frame: int) -> Tra
 
 
 def _footage_link(kind: LinkKind, source: str, video_id: str, facts: Mapping[str, Any]) -> Link:
+    if is_hidden(source):
+        return Link(kind=kind, name=source, facts=facts, problem="its folder is known only where the masks were made")
     checked = check_source(source, video_id)
     problem = None if checked.state == "same" else checked.detail
     return Link(kind=kind, name=source, facts={**facts, "state": checked.state}, problem=problem)

@@ -34,6 +34,7 @@ from tasks.compute import prefetched
 from tasks.dataset.frames import FrameReader
 from tasks.errors import FootageError
 from tasks.footage import DecodeOptions, FootageItem, Frame, iterate_frames, probe, split_into_shots
+from tasks.footage._internal import frame_durations
 from tasks.prediction._duplicates import DuplicateScan
 
 MAX_CHUNK_FRAMES = 1500
@@ -54,6 +55,8 @@ class Clip:
     num_frames: int | None
     """From the header, so it may be unknown or approximate."""
     frame_rate: float | None
+    frame_seconds: tuple[float, ...] | None = None
+    """The time that each frame stands for, if the images of a sequence say when they were taken."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -79,10 +82,12 @@ def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip
     """Open a video, a folder of frames or an image. The result can be pickled."""
     options = decode or DecodeOptions()
     header = probe(item, options.limits())
+    durations = None if options.fps else frame_durations(item, options.limits(), header.num_frames or 0)
     return Clip(
         read=partial(_decoded, item, options),
         num_frames=header.num_frames,
         frame_rate=options.fps or header.frame_rate,
+        frame_seconds=durations,
     )
 
 
@@ -238,7 +243,7 @@ def predict_clip(
 
     def result_of(chunk: ClipChunk) -> ChunkResult:
         duplicates.update(chunk.duplicates)
-        return chunk.result
+        return _timed(chunk, clip)
 
     own = _with_memory(chunks, predictor, clip) if chunks else segment_chunks(predictor, clip)
     with closing(own) as chunks, prefetched(clip.read(None), FRAMES_AHEAD) as frames:
@@ -254,6 +259,17 @@ def predict_clip(
                 yield waiting.popleft(), found
         except MissingFramesError as error:
             raise FootageError("changed", _SHORTER) from error
+
+
+def _timed(chunk: ClipChunk, clip: Clip) -> ChunkResult:
+    """Return a chunk's result with what the track filter must know of its time. A duplicate adds to its original."""
+    tracks = chunk.result.tracks
+    seconds = list[float]()
+    first = chunk.end - len(tracks.ids) - len(chunk.duplicates)
+    for index, duration in enumerate((clip.frame_seconds or ())[first : chunk.end], first):
+        seconds.append(duration + (seconds.pop() if index in chunk.duplicates else 0.0))
+    tracks = replace(tracks, frame_seconds=seconds or None, may_continue=len(tracks.ids) >= MAX_CHUNK_FRAMES)
+    return replace(chunk.result, tracks=tracks)
 
 
 def _with_memory(chunks: Iterator[ClipChunk], predictor: VideoPredictor, clip: Clip) -> Generator[ClipChunk]:

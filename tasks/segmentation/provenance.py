@@ -5,6 +5,7 @@
     out/<clip>/provenance.json     the model, its training run, the footage and its hash
     out/<clip>/masks/NNNNN.png     the same plus the frame index, in a tEXt chunk named CHUNK
 
+Both name local files without their folders (``tasks/local_paths.py``), which parsing restores where it can.
 A single PNG can therefore be traced after it was moved or renamed, unless a tool that rewrote it dropped the chunk.
 The record has no timestamp of its own, so the same footage and model give byte-identical files.
 """
@@ -12,14 +13,15 @@ The record has no timestamp of its own, so the same footage and model give byte-
 from __future__ import annotations
 
 import json
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
-from tasks.credentials import conceal
+from tasks.credentials import conceal, map_strings
 from tasks.decoding.images import load_picture
 from tasks.errors import InputError
 from tasks.footage import FootageItem, video_id
+from tasks.local_paths import hide_path, restore_path
 from tasks.registry import LoadedModel, Provenance, code_version
 from tasks.release import refuse_newer
 
@@ -73,12 +75,15 @@ class MaskProvenance(BaseModel):
 
     def to_json(self) -> str:
         """Return the record as ASCII JSON."""
-        return json.dumps(self.model_dump(mode="json", exclude_none=True), indent=1)
+        return json.dumps(self._shareable(), indent=1)
 
     def of_frame(self, frame: int) -> str:
         """Return the text of the PNG chunk for one frame."""
-        named = self.model_copy(update={"frame": frame})
-        return json.dumps(named.model_dump(mode="json", exclude_none=True), separators=(",", ":"))
+        return json.dumps(self._shareable() | {"frame": frame}, separators=(",", ":"))
+
+    def _shareable(self) -> dict[str, Any]:
+        record: dict[str, Any] = map_strings(self.model_dump(mode="json", exclude_none=True), hide_path)
+        return record
 
 
 def provenance_of(
@@ -115,6 +120,11 @@ def provenance_of(
     )
 
 
+def places_of(reference: str | None, uri: str, trained: Provenance) -> list[str]:
+    """Return the paths and URIs that a record has of a model, and of what it was trained from."""
+    return [*filter(None, (reference, uri, trained.initial_model)), *(pin.uri for pin in trained.datasets)]
+
+
 def read_chunk(png: bytes, name: str) -> MaskProvenance | None:
     """Return the provenance inside a mask, or None if it has none.
 
@@ -127,7 +137,8 @@ def read_chunk(png: bytes, name: str) -> MaskProvenance | None:
 def parse_provenance(text: str | bytes, name: str) -> MaskProvenance:
     """Parse the output of ``to_json`` or ``of_frame``. Raises InputError, which mentions the file ``name``."""
     try:
-        return MaskProvenance.model_validate_json(text)
+        stored = MaskProvenance.model_validate_json(text)
+        return MaskProvenance.model_validate(map_strings(stored.model_dump(), restore_path))
     except ValidationError as error:
         first = error.errors()[0]
         if any(item["loc"] == ("format",) for item in error.errors()):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+from collections.abc import Callable
 from typing import BinaryIO
 
 _CHUNK_BYTES = 1 << 20
@@ -19,11 +20,14 @@ def hash_file(stream: BinaryIO | io.IOBase) -> str:
     return read_digest(stream)[0].hex()
 
 
-def read_digest(stream: BinaryIO | io.IOBase) -> tuple[bytes, int]:
-    """SHA-256 (32 bytes) of the rest of ``stream``, and its number of bytes."""
+def read_digest(
+    stream: BinaryIO | io.IOBase, on_bytes: Callable[[int], None] = lambda num_bytes: None
+) -> tuple[bytes, int]:
+    """SHA-256 (32 bytes) of the rest of ``stream``, and its number of bytes, which ``on_bytes`` gets as it grows."""
     digest = hashlib.sha256()
     num_bytes = 0
     while chunk := stream.read(_CHUNK_BYTES):
         digest.update(chunk)
         num_bytes += len(chunk)
+        on_bytes(num_bytes)
     return digest.digest(), num_bytes

@@ -24,8 +24,8 @@ from tasks.errors import DeviceError, FootageError, TransientStorageError
 
 Result = TypeVar("Result")
 
-PAUSES_SECONDS: tuple[float, ...] = (5.0, 30.0, 120.0)
-"""A restarting server or a reconnected disk is usually back within these few minutes."""
+PAUSES_SECONDS: tuple[float, ...] = (5.0, 15.0, 30.0)
+"""A restarting server is usually back within a minute. Prefect retries the steps of an unattended run for longer."""
 
 _logger = logging.getLogger(__name__)
 

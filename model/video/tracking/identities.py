@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import cv2
@@ -14,6 +14,7 @@ from torch import Tensor
 from model.masks import MAX_ID, Ids, RunLengthIds, ids_in, nearest_id
 
 _STILLS_PER_SECOND = 2.0  # assumed at most, whatever the rate at which the stills are played
+_ROUNDING_SECONDS = 1e-9
 
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
@@ -25,7 +26,7 @@ class TrackFilter:
     min_area_fraction: float = 0.0002
     """Minimum mean fraction of the frame that a track covers while it is visible."""
     min_seconds: float = 0.25
-    """Minimum time for which a track is visible. In a very short chunk, half of the frames are enough."""
+    """Minimum time for which a track is visible. For the default, half of a very short chunk is enough."""
 
     def min_area(self, zoom: float) -> float:
         """Return ``min_area_fraction``. The default is meant for specks, so it shrinks with ``ChunkTracks.zoom``."""
@@ -66,6 +67,10 @@ class ChunkTracks:
     """Whether the ids follow the foreground pixel by pixel, so that foreground without an id is noise."""
     zoom: float = 1.0
     """How many times the usual number of pixels the pipeline analysed, because it found only small objects."""
+    frame_seconds: Sequence[float] | None = None
+    """The time that each frame stands for, if that is not the rate at which the clip plays, as in a time lapse."""
+    may_continue: bool = False
+    """Whether the chunk ends only because it is full, so that its objects may be visible for longer."""
 
 
 def assign(scores: Float[Tensor, "n m"] | Float[np.ndarray, "n m"]) -> dict[int, int]:
@@ -105,6 +110,9 @@ class ClipIdentities:
         size = max([*(len(counts) - 1 for counts in runs.areas()), *tracks.embeddings, *tracks.confidence]) + 1
         total = np.zeros(size)
         num_visible = np.zeros(size, int)
+        seconds_visible = np.zeros(size)
+        seconds = np.asarray(tracks.frame_seconds or [1 / self._frame_rate] * len(tracks.ids))
+        seconds = seconds.clip(1 / _STILLS_PER_SECOND) if is_stills else seconds
         first = np.zeros(size, int)
         for frame, counts in enumerate(runs.areas()):
             areas = np.zeros(size)
@@ -112,13 +120,15 @@ class ClipIdentities:
             first[(areas > 0) & (num_visible == 0)] = frame
             total = total + areas
             num_visible = num_visible + (areas > 0)
+            seconds_visible = seconds_visible + seconds[frame] * (areas > 0)
         mean_area = total / num_visible.clip(1)
-        frame_rate = min(self._frame_rate, _STILLS_PER_SECOND) if is_stills else self._frame_rate
-        min_frames = max(1.0, min(self._filter.min_seconds * frame_rate, len(tracks.ids) / 2))
+        is_long = seconds_visible >= self._filter.min_seconds - _ROUNDING_SECONDS
+        if tracks.may_continue or len(seconds) == 1 or self._filter.min_seconds == TrackFilter.min_seconds:
+            is_long |= 2 * num_visible >= len(seconds)
         self._is_small = mean_area < self._filter.min_area(tracks.zoom)
         self._is_counted = np.zeros(size, bool)
         self.removed = replace(self.removed, found_area=self.removed.found_area + float(total[1:].sum()))
-        passes = ~self._is_small & (num_visible >= min_frames)
+        passes = ~self._is_small & is_long & (num_visible > 0)
         id_of_local = np.zeros(size, np.uint16)
         for local, number in self._link(tracks).items():
             id_of_local[local] = number

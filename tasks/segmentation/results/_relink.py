@@ -1,7 +1,7 @@
 """Finds the footage of a result, also after both were copied or moved elsewhere.
 
-A result records the absolute path and the SHA-256 of its footage. If the footage has moved, it is searched near the
-result, and a candidate is accepted only if its hash matches.
+A result records the name and the SHA-256 of its footage, and ``GWM_HOME`` its folder. If that is unknown or the footage
+has moved, it is searched near the result, and a candidate is accepted only if its hash matches.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from pathlib import Path
 from tasks.credentials import SECRET_URIS, is_concealed, reveal
 from tasks.errors import FootageError, InputError
 from tasks.footage import FootageItem, base_name, discover, stamp_of, video_id
+from tasks.footage._internal import whole_uri
+from tasks.local_paths import is_hidden, restore_path
 from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
 from tasks.segmentation.results._finished import read_any_summary
 from tasks.segmentation.results._result_folder import RESULT_FILE
@@ -34,30 +36,34 @@ def footage_of(result: Path) -> FootageItem:
         FootageError: "not_found" if it is neither at its recorded path nor near the result.
     """
     summary = read_any_summary(result)[1]  # early releases wrote none
-    source = summary.source if summary else str(json.loads((result / RESULT_FILE).read_bytes())["source"])
+    recorded = summary.source if summary else str(json.loads((result / RESULT_FILE).read_bytes())["source"])
+    source = restore_path(recorded)
+    whole = whole_uri(source)
+    part = source[len(whole) :]
+    copy = result.resolve().parent.parent / base_name(source)
     if is_concealed(reveal(source)):
-        copy = result.resolve().parent.parent / base_name(source)
-        if _exists(file := result / PROVENANCE_FILE) and (found := _find_copy(_search(copy, copy.parent), file)):
+        if _exists(file := result / PROVENANCE_FILE) and (found := _find_copy(_search(copy, copy.parent), part, file)):
             return replace(found, clip=result.name)
         raise FootageError(
             "not_found",
             f"the footage of {result.name} is at {source}, whose secret is not stored; set {SECRET_URIS} to the "
             f"complete URI, or download the footage to {copy}",
         )
-    if "://" not in source and (moved := _find_moved(Path(source), result.resolve())):
+    if "://" not in source and (moved := _find_moved(Path(whole), part, result.resolve())):
         return replace(moved, clip=result.name)
-    if "://" not in source and not _exists(source):
+    if "://" not in source and not _exists(whole):
+        where = "in no folder that this GWM_HOME knows" if is_hidden(source) else f"no longer at {whole}"
         raise FootageError(
             "not_found",
-            f"the footage of {result.name} is no longer at {source}, and no file near the results has the same "
-            f"content; copy or link it to {result.resolve().parent.parent / Path(source).name}",
+            f"the footage of {result.name} is {where}, and no file near the results has the same content; copy or "
+            f"link it to {copy}",
         )
     if summary:
         return FootageItem(uri=source, clip=result.name, kind=summary.kind)
     return replace(discover([source]).items[0], clip=result.name)
 
 
-def _find_moved(source: Path, result: Path) -> FootageItem | None:
+def _find_moved(source: Path, part: str, result: Path) -> FootageItem | None:
     """Return the footage if it is not at ``source`` any more, or if another file has taken its place there."""
     tails = [Path(*source.parts[start:]) for start in range(1, len(source.parts))]
     relative = [path for folder in result.parents for tail in tails if _exists(path := folder / tail)]
@@ -67,15 +73,15 @@ def _find_moved(source: Path, result: Path) -> FootageItem | None:
     if (is_there and not relative) or not file.exists():
         return None  # the usual case needs no hashing
     paths = [source, *relative] if is_there else chain(relative, _search(source, result.parent.parent))
-    return _find_copy(paths, file)
+    return _find_copy(paths, part, file)
 
 
-def _find_copy(paths: Iterable[Path], provenance: Path) -> FootageItem | None:
-    """Return the first of ``paths`` that has the hash in the provenance file."""
+def _find_copy(paths: Iterable[Path], part: str, provenance: Path) -> FootageItem | None:
+    """Return the first of ``paths`` whose ``part``, such as ``#stream=1``, has the hash in the provenance file."""
     expected = parse_provenance(provenance.read_bytes(), str(provenance)).source_sha256
     for path in paths:
         with suppress(InputError, FootageError):
-            found = discover([str(path)]).items[0]
+            found = discover([f"{path}{part}"]).items[0]
             for item in (found, replace(found, annotation_uri=None)):  # a folder's hash covers its annotations
                 if _hash(item, stamp_of(item)) == expected:
                     return item

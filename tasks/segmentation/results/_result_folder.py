@@ -21,7 +21,7 @@ import time
 import uuid
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
@@ -31,6 +31,7 @@ from tasks.compute import mapped
 from tasks.credentials import conceal
 from tasks.errors import StorageError
 from tasks.footage import natural_key
+from tasks.local_paths import hide_path
 from tasks.storage import Location, is_transient, prove_writable
 from tasks.visualisation.pictures import jpeg_bytes
 
@@ -51,6 +52,7 @@ _COPY_THREADS = 8
 _STAT_THREADS = 32  # requests to a remote store are dominated by latency
 _STATS_PER_TASK = 16  # dispatching a single stat to a thread costs more than a local disk takes to answer
 _MAX_PAGE_REWRITES = 5  # if results keep appearing, another run is active and will write the page itself
+_FULL_BYTES = 16 << 20  # that a disk may have left after a write has failed
 _DAY = 86400.0
 _SCRATCH = re.compile(r"\.(.+)\.[0-9a-f]{32}\.(partial|old)")
 _ANY_CLIP = "gwm_segment"  # name of scratch folders in the system's temporary directory
@@ -70,6 +72,7 @@ class ResultFolder:
 
         Raises StorageError if all names are taken, or as ``require_free`` does.
         """
+        source = hide_path(source)
         owned = (name for name in names if self._owner(name) == source)
         name = next(owned, None) or next((name for name in names if self._claim(name, source)), None)
         if name is None:
@@ -117,20 +120,27 @@ class ResultFolder:
 
     @contextmanager
     def scratch(self, clip: str) -> Iterator[Path]:
-        """Yield an empty local folder to build a result in, and remove it afterwards. Removes stale ones first."""
+        """Yield an empty local folder to build a result in, and remove it afterwards. Removes stale ones first.
+
+        Raises StorageError if a disk is full.
+        """
         name = clip if self.place.is_local else _ANY_CLIP
         self._clear(name)
-        new = self._scratch_root / f".{name}.{uuid.uuid4().hex}.new"
-        new.mkdir(0o777 if self.place.is_local else 0o700)
-        lock = os.open(new, os.O_RDONLY)
-        with suppress(OSError):  # without locks, stale folders are recognised by their age
-            fcntl.flock(lock, fcntl.LOCK_EX)
-        folder = new.rename(new.with_suffix(".partial"))
-        try:
-            yield folder
-        finally:
-            shutil.rmtree(folder, ignore_errors=True)
-            os.close(lock)
+        with ExitStack() as stack:
+            try:
+                new = self._scratch_root / f".{name}.{uuid.uuid4().hex}.new"
+                new.mkdir(0o777 if self.place.is_local else 0o700)
+                lock = os.open(new, os.O_RDONLY)
+                stack.callback(os.close, lock)
+                with suppress(OSError):  # without locks, stale folders are recognised by their age
+                    fcntl.flock(lock, fcntl.LOCK_EX)
+                folder = new.rename(new.with_suffix(".partial"))
+                stack.callback(shutil.rmtree, folder, ignore_errors=True)
+                yield folder
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                    raise
+                raise StorageError(_no_space(clip, self._scratch_root, error.errno)) from error
 
     @cached_property
     def _found_scratch(self) -> list[re.Match[str]]:
@@ -197,11 +207,11 @@ class ResultFolder:
             shown = found
 
     def _owner(self, name: str) -> str | None:
-        """Return the URI of the footage whose result or claim holds the name; None if the name is free."""
+        """Return the footage whose result or claim holds the name, as ``hide_path`` does; None if the name is free."""
         folder = self.place / name
         if (record := _read_if_exists(folder / RESULT_FILE)) is not None:
             return _source_of(record)
-        return conceal((_read_if_exists(folder / UNFINISHED_FILE) or b"").decode(errors="replace")) or None
+        return hide_path(conceal((_read_if_exists(folder / UNFINISHED_FILE) or b"").decode(errors="replace"))) or None
 
     def _claim(self, name: str, source: str) -> bool:
         self.require_free(name)
@@ -224,6 +234,14 @@ class ResultFolder:
                     folder.local_path.rmdir()
 
 
+def _no_space(clip: str, folder: Path, number: int) -> str:
+    """Name the folder that is full. Segmenting also keeps frames and masks in the temporary folder."""
+    candidates = dict.fromkeys((folder, Path(tempfile.gettempdir())))
+    full = [each for each in candidates if shutil.disk_usage(each).free < _FULL_BYTES][:1] or candidates
+    places = " or ".join(map(str, full))
+    return f"can not write {clip} in {places}: {os.strerror(number)}; free some space, and run the command again"
+
+
 def _read_if_exists(file: Location) -> bytes | None:
     try:
         return file.read_bytes()
@@ -236,7 +254,7 @@ def _read_if_exists(file: Location) -> bytes | None:
 def _source_of(record: bytes) -> str:
     """Return the footage that a RESULT_FILE names."""
     try:
-        return conceal(str(json.loads(record)["source"]))
+        return hide_path(conceal(str(json.loads(record)["source"])))
     except (ValueError, KeyError, TypeError):
         return "unknown"
 

@@ -43,7 +43,14 @@ from tasks.segmentation.results import (
 )
 from tasks.segmentation.runs._parallel_chunks import parallel_chunks
 from tasks.segmentation.runs._progress import ProgressCounter, SegmentProgress
-from tasks.segmentation.runs._reuse import FootageHash, Reusable, find_reusable, request_key, stored_provenance
+from tasks.segmentation.runs._reuse import (
+    FootageHash,
+    Reusable,
+    find_reusable,
+    is_timed_by,
+    request_key,
+    stored_provenance,
+)
 from tasks.segmentation.runs._warnings import (
     UNCORRECTED,
     Findings,
@@ -135,7 +142,8 @@ class ClipRun:
             "max_side": options.decode.max_side,
         }
         key = f"{request_key(origin, asked)}-{self.loaded.digest}"
-        found = find_reusable(result, key, asked, options.decode.assumed_frame_rate)
+        found = find_reusable(result, key, asked)
+        found = found if found and is_timed_by(found.summary, item, options.decode.limits()) else None
         finished = self._reuse(item, progress, found) if found else self._segment(item, progress, origin, key)
         if not (found and footage.is_stored):
             footage.store(result)

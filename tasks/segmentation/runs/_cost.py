@@ -68,7 +68,9 @@ def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) ->
     with tempfile.TemporaryDirectory(prefix="gwm-plan-") as name:
         out = Path(name) / "out"
         try:
-            found = segment_task(str(out), options, loaded, replace(clip, item=start_of(clip.item, Path(name))))
+            found = segment_task(
+                str(out), options, loaded, replace(clip, item=start_of(clip.item, Path(name), options.decode))
+            )
         except FootageError as error:
             return Rejection(source=clip.source, reason=error.reason, detail=error.detail)
         if isinstance(found, Rejection):
@@ -82,13 +84,14 @@ def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) ->
         )
 
 
-def start_of(item: FootageItem, folder: Path) -> FootageItem:
+def start_of(item: FootageItem, folder: Path, decode: DecodeOptions | None = None) -> FootageItem:
     """Write the first frames of a clip as a video in ``folder``; a short clip is returned unchanged."""
-    header = probe(item)
+    decode = decode or DecodeOptions()
+    header = probe(item, decode.limits())
     if header.num_frames is not None and header.num_frames <= SAMPLE_FRAMES:
         return item
     video = folder / f"{item.clip}.mp4"
-    with VideoWriter(video, fps=frame_rate(header, DecodeOptions()), pixel_aspect=header.pixel_aspect) as writer:
-        for frame in islice(iterate_frames(item), SAMPLE_FRAMES):
+    with VideoWriter(video, fps=frame_rate(header, decode), pixel_aspect=header.pixel_aspect) as writer:
+        for frame in islice(iterate_frames(item, decode), SAMPLE_FRAMES):
             writer.write(frame.image, frame.time_seconds)
     return FootageItem(uri=str(video), clip=item.clip, kind="video")

@@ -15,7 +15,9 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from tasks.errors import InputError, NewerReleaseError, StorageError
-from tasks.footage import FootageItem, stamp_of, video_id
+from tasks.footage import FootageItem, probe, stamp_of, video_id
+from tasks.footage._internal import capture_clock
+from tasks.limits import DecodeLimits
 from tasks.registry import MOTION_MODEL, REALTIME
 from tasks.release import stamped, unstamped
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance
@@ -68,11 +70,18 @@ def request_key(origin: MaskProvenance, asked: Mapping[str, Any]) -> str:
     return cache_key(origin.source_sha256, model.experiment if is_bundled else model.weights_sha256, options)
 
 
-def find_reusable(
-    result: Location, key: str, asked: Mapping[str, Any], frame_rate: float | None = None
-) -> Reusable | None:
+def is_timed_by(summary: ClipSummary, item: FootageItem, limits: DecodeLimits) -> bool:
+    """Return whether a result has the frame times that its footage would get now."""
+    if item.kind == "image" or (summary.assumed_frame_rate is None and limits.frame_rate is None):
+        return True
+    header = probe(item, limits)
+    is_assumed = header.is_rate_assumed and capture_clock(item, limits) is None
+    return summary.assumed_frame_rate == (header.frame_rate if is_assumed else None)
+
+
+def find_reusable(result: Location, key: str, asked: Mapping[str, Any]) -> Reusable | None:
     """Return the finished result that answers ``key`` and its options ``asked``; None if it has to be segmented."""
-    if (stored := read_summary(result, frame_rate=frame_rate)) is None:
+    if (stored := read_summary(result)) is None:
         return None
     found = Reusable(key=stored[0], summary=stored[1])
     if found.key == key:
@@ -82,7 +91,7 @@ def find_reusable(
     request = request_key(before, asked) if found.key in former_keys(before, asked) else found.key.partition("-")[0]
     notice = (
         "kept, because it was reviewed or corrected, although another version of gwm made it: to segment it again, "
-        f"delete {(result / SUMMARY_FILE).uri}; gwm review then reapplies the corrections"
+        f"delete {result.name}/{SUMMARY_FILE}; gwm review then reapplies the corrections"
     )
     return replace(found, notices=(notice,)) if request == key.partition("-")[0] else None
 

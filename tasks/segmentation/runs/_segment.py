@@ -28,8 +28,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from model.video._internal import Detection
-from tasks.errors import FootageError, Rejection, StorageError, describe_unavailable
-from tasks.footage import FootageItem, discover, possible_names, split_albums
+from tasks.errors import FootageError, InputError, Rejection, StorageError, describe_all, describe_unavailable
+from tasks.footage import DecodeOptions, FootageItem, discover, possible_names, split_albums
+from tasks.footage._internal import Discovery, split_streams
+from tasks.local_paths import remember_paths
 from tasks.prediction import (
     MIN_ITEMS,
     LoadedPredictor,
@@ -40,6 +42,7 @@ from tasks.prediction import (
     should_parallelise,
 )
 from tasks.release import VERSION
+from tasks.segmentation.provenance import places_of
 from tasks.segmentation.results import RESULT_FILE, ClipCard, ResultFolder, require_formats, write_gallery
 from tasks.segmentation.runs._clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
 from tasks.segmentation.runs._parallel_chunks import are_long
@@ -52,7 +55,6 @@ _PAGE_TIME_FRACTION = 0.02
 """Minimum interval between updates of the index page, and the maximum fraction of the run time spent on them."""
 
 _PHOTOS_PER_CLIP = 25  # that take as long as a short video
-_MAX_DETAILS = 5  # rejections named in an error message
 
 Done = TypeVar("Done")
 
@@ -87,7 +89,7 @@ def segment(
     """Segment videos, folders of frames, globs and images into ``out``; rejected inputs do not stop the others.
 
     With ``settings``, Ray workers load ``loaded.spec`` and share the clips, or the chunks of long ones, if that pays.
-    With ``splits_albums``, each image in a folder of unrelated photos gets a result of its own.
+    With ``splits_albums``, each image in a folder of unrelated photos, and each video stream, gets a result of its own.
     ``on_long_videos`` first gets the videos that have no result yet, if these have thousands of frames and the
     predictor is neither a detector nor the real-time model.
 
@@ -98,8 +100,10 @@ def segment(
     """
     options = options or SegmentOptions()
     require_formats(options.formats, options.chosen)
-    found = with_retries(lambda: split_albums(discover(inputs)) if splits_albums else discover(inputs))
+    found = find_clips(inputs, options.decode, splits=splits_albums)
     run = ClipRun(loaded, options, ResultFolder(location(out)), on_progress, settings)
+    sources = (item.uri for item in found.items if item.uri.rpartition("/")[0] != run.results.place.uri)
+    remember_paths([*sources, *places_of(loaded.spec.reference, loaded.model.uri, loaded.model.provenance)])
     tasks = clip_tasks(found.items)
     outcomes = _Outcomes(run.results, found.rejections, on_progress)
     if on_long_videos and (videos := _slow_new_videos(tasks, loaded.spec, run.results)):
@@ -130,7 +134,7 @@ def segment(
     clips = outcomes.clips
     rejections = outcomes.rejections
     if not clips:
-        details = "; ".join(f"{each.source}: {each.reason}, {each.detail}" for each in rejections[:_MAX_DETAILS])
+        details = describe_all([f"{each.source}: {each.reason}, {each.detail}" for each in rejections])
         raise FootageError(rejections[0].reason, f"no input could be used: {details}")
     if others := [clip.made_by for clip in clips if clip.made_by and clip.made_by != VERSION]:
         versions = ", ".join(sorted(set(others)))
@@ -142,6 +146,21 @@ def segment(
         ignored_files=found.ignored_files,
         hint=found.hint,
     )
+
+
+def find_clips(inputs: Sequence[str], decode: DecodeOptions, *, splits: bool = True) -> Discovery:
+    """Return the clips that ``segment`` works on. Raises InputError if there are none, or none has a frame rate."""
+
+    def find() -> Discovery:
+        return split_streams(split_albums(discover(inputs)), decode.limits()) if splits else discover(inputs)
+
+    found = with_retries(find, lacks=lambda each: describe_unavailable(each.rejections))
+    if decode.assumed_frame_rate and found.items and all(item.kind == "image" for item in found.items):
+        raise InputError(
+            f"got a frame rate of {decode.assumed_frame_rate:g} and only single photos: expected a video or a folder "
+            "of similar frames; leave the rate out"
+        )
+    return found
 
 
 def reject_crash(task: ClipTask, outcome: Done | BaseException) -> Done | Rejection:

@@ -129,8 +129,7 @@ def empty_result_warning(
     ``frame_change`` and the keywords are those of ``Findings``.
     """
     if summary.mean_share == 0 and summary.kind == "image" and spec.reference is None:
-        folder = summary.source.rpartition("/")[0]
-        return f"a single image shows no motion: if it is a frame of a video, name the folder of its frames, {folder}"
+        return "a single image shows no motion: if it is a frame of a video, name the folder of its frames"
     if summary.mean_share > 0:
         num_masked = sum(share > 0 for share in summary.shares)
         if usual_change < _VISIBLE_CHANGE or num_masked >= _MIN_MASKED_FRACTION * len(summary.shares):

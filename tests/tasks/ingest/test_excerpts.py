@@ -186,9 +186,12 @@ def test_pixels_become_square_and_earlier_datasets_still_verify(tmp_path, monkey
     assert problems(snapshot) == problems(open_dataset(str(tmp_path / "earlier"))) == []
 
 
-def test_a_second_video_stream_is_named(tmp_path, caplog):
+def test_a_second_video_stream_is_ingested_once(tmp_path):
     ingest([write(tmp_path / "lenses.mp4", yard(1), num_streams=2)], tmp_path / "d")
-    assert "stream 1 (128x72) is left out" in caplog.text
+    ingest([tmp_path / "lenses.mp4"], tmp_path / "d")
+    snapshot = open_dataset(str(tmp_path / "d"))
+    assert sorted(video.source.rpartition("/")[2] for video in snapshot.videos) == ["lenses.mp4", "lenses.mp4#stream=1"]
+    assert problems(snapshot) == []
 
 
 def test_videos_that_another_ingest_finished_during_the_wait_are_not_done_again(tmp_path, monkeypatch):

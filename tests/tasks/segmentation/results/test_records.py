@@ -55,7 +55,7 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
         empty_result_warning(empty, moving, PredictorSpec(preset=presets.NO_FEATURES_QUICK))
     )
     assert "--resting" in str(empty_result_warning(empty, moving, PredictorSpec(preset=presets.DEFAULT)))
-    assert "name the folder of its frames, /a" in str(
+    assert "name the folder of its frames" in str(
         empty_result_warning(replace(empty, kind="image", source="/a/0.png"), resting, PredictorSpec())
     )
     assert "--model" in str(empty_result_warning(empty, moving, PredictorSpec(reference="models:/birds/1")))

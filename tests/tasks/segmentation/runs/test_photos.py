@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+from itertools import chain
 from unittest.mock import patch
 
 import cv2
@@ -15,11 +16,13 @@ import gwm
 from model.networks.frozen_vit import FrozenVit
 from pipelines.commands.tables import print_ignored_files
 from tasks.errors import FootageError
-from tasks.footage import FootageItem, discover, iterate_frames, split_albums
+from tasks.footage import FootageItem, discover, find_albums, iterate_frames, split_albums
+from tasks.footage._files import list_images
 from tasks.prediction import PredictorSpec
-from tasks.segmentation import SegmentOptions, clip_tasks, segment
+from tasks.segmentation import SegmentOptions, clip_tasks, footage_of, segment
 from tasks.segmentation.runs._segment import workload
 from tests.shared import SHARED, shared_or_skip
+from tests.tasks.support.two_squares import segmented
 
 SIZES = {"cow.jpg": (96, 64), "dog.png": (64, 96), "IMG_0001.HEIC": (80, 80)}
 
@@ -81,7 +84,7 @@ def test_an_album_gets_one_gallery_and_a_cut_out_for_each_photo(tmp_path):
     assert not result.rejections
     for name, size in SIZES.items():
         stem = name.partition(".")[0]
-        assert f"album/{name}" in (tmp_path / "out/index.html").read_text()
+        assert name in (tmp_path / "out/index.html").read_text()
         with Image.open(tmp_path / f"out/{stem}/{stem}-cutout.png") as cut_out:
             assert (cut_out.size, cut_out.mode) == (size, "RGBA")
     with pytest.raises(FootageError, match=rf"name the files: '{album}/\*'"):
@@ -170,8 +173,55 @@ def test_photos_beside_videos_keep_their_names_and_thumbnails_are_left_out_with_
     assert "cannot decode: 1 .dng" in printed
 
 
-def test_the_frames_of_a_video_beside_it_are_left_out(tmp_path):
+def test_the_frames_of_a_video_beside_it_are_one_clip(tmp_path):
     write_shots(tmp_path / "film", [0] * 14)
     (tmp_path / "film/film.mp4").touch()
-    found = split_albums(discover([str(tmp_path)]))
-    assert (len(found.items), found.ignored_files) == (1, {".jpg": 14})
+    assert clips_in(str(tmp_path)) == {"film": "video", "film_DSC_0": "frames"}
+
+
+def write_roll(folder, lengths):
+    """Write one scene for each length, with that many images."""
+    folder.mkdir()
+    seeds = [seed for seed, length in enumerate(lengths) for _ in range(length)]
+    for index, seed in enumerate(seeds):
+        texture(seed, (96, 64)).save(folder / f"IMG_{index}.jpg")
+    return str(folder)
+
+
+@pytest.mark.parametrize("has_video", [False, True])
+@pytest.mark.parametrize(
+    "lengths", [(1,) * 9 + (13,) + (1,) * 9, (20, 1, 1, 1), (1, 14, 1, 2, 15, 5, 1, 13), (1, 30), (1, 1, 12, 1)]
+)
+def test_a_burst_is_a_clip_and_every_other_photo_gets_its_own(tmp_path, lengths, has_video):
+    folder = write_roll(tmp_path / "phone", lengths)
+    if has_video:
+        (tmp_path / "phone/film.mp4").touch()
+    found = split_albums(discover([folder]))
+    clips = [list_images(item.uri) for item in found.items if item.kind == "frames"]
+    photos = [item.uri for item in found.items if item.kind == "image"]
+    assert [len(clip) for clip in clips] == [length for length in lengths if length >= 13]
+    assert sorted(chain(photos, *clips)) == sorted(list_images(folder))
+    assert not found.ignored_files
+
+
+@pytest.mark.parametrize("lengths", [(15, 15), (20, 3), (60, 1, 60)])
+def test_frames_with_a_cut_or_a_title_card_stay_one_clip(tmp_path, lengths):
+    assert clips_in(write_roll(tmp_path / "film", lengths)) == {"film": "frames"}
+
+
+def test_an_ingest_judges_a_folder_by_more_than_its_middle(tmp_path):
+    album = write_roll(tmp_path / "album", (1,) * 20 + (13,) + (1,) * 20)
+    write_roll(tmp_path / "film", (20,) + (1,) * 13 + (20,))
+    assert find_albums(discover([str(tmp_path)]).items) == {album}
+
+
+def test_a_burst_among_photos_is_segmented_and_found_again(tmp_path):
+    out = segmented([write_roll(tmp_path / "phone", (1, 13))], tmp_path / "out")
+    assert {each.parent.name: len(list(each.iterdir())) for each in out.glob("*/masks")} == {
+        "IMG_0": 1,
+        "phone_IMG_1": 13,
+    }
+    (tmp_path / "phone").rename(tmp_path / "moved")
+    (tmp_path / "old").mkdir()
+    (tmp_path / "moved").rename(tmp_path / "old/phone")
+    assert len(list(iterate_frames(footage_of(out / "phone_IMG_1")))) == 13

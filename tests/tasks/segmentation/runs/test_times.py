@@ -8,11 +8,12 @@ import json
 import pytest
 from PIL import ExifTags, Image
 
-from tasks.errors import FootageError
+from tasks.errors import FootageError, InputError
 from tasks.footage import DecodeOptions
+from tasks.object_options import ObjectOptions
 from tests.tasks.segmentation.runs.test_segment import read_video
 from tests.tasks.support.moving_square import square_clip
-from tests.tasks.support.two_squares import segmented
+from tests.tasks.support.two_squares import segmented, write_video
 
 FRAMES = [Image.fromarray(frame) for frame in square_clip(4)[0]]
 AT_24 = [0, 0.0417, 0.0833, 0.125]
@@ -68,7 +69,37 @@ def test_a_stated_rate_replaces_the_times_of_a_finished_result_until_it_is_withd
     assert timing(stills)[0] == [0, 1, 2, 3]
     assert timing(stills, assumed_frame_rate=4) == ([0, 0.25, 0.5, 0.75], 4, "")
     assert read_video(tmp_path / "out/stills/overlay.mp4")[1] == pytest.approx([0, 0.25, 0.5, 0.75])
+    assert timing(stills, assumed_frame_rate=24)[0] == AT_24
     assert timing(stills)[0] == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("name", ["film.mp4", "film.png"])
+def test_a_stated_rate_replaces_that_of_a_video_until_it_is_withdrawn(tmp_path, name):
+    if name == "film.png":
+        FRAMES[0].save(tmp_path / name, save_all=True, append_images=FRAMES[1:], duration=100)
+    else:
+        write_video(tmp_path / name, 4)
+    own = timing(tmp_path / name)
+    assert own == ([0, 0.1, 0.2, 0.3] if name == "film.png" else AT_24, None, "")
+    assert timing(tmp_path / name, assumed_frame_rate=25) == ([0, 0.04, 0.08, 0.12], 25, "")
+    assert read_video(tmp_path / "out/film/overlay.mp4")[1] == pytest.approx([0, 0.04, 0.08, 0.12])
+    assert timing(tmp_path / name) == own
+
+
+def test_a_rate_for_a_photo_is_refused(tmp_path):
+    FRAMES[0].save(tmp_path / "photo.png")
+    with pytest.raises(InputError, match="frame rate of 5 and only single photos"):
+        timing(tmp_path / "photo.png", assumed_frame_rate=5)
+
+
+@pytest.mark.parametrize(
+    ("minutes", "min_seconds", "num_objects"),
+    [((0, 1, 2, 3), 240.0, 1), ((0, 1, 2, 3), 241.0, 0), ((0, 1, 50, 51), 241.0, 0)],
+)
+def test_min_seconds_counts_the_times_at_which_photos_were_taken(tmp_path, minutes, min_seconds, num_objects):
+    stills = write_stills(tmp_path / "stills", [f"09:{each:02d}:00" for each in minutes])
+    out = segmented([stills], tmp_path / "out", limits=ObjectOptions(min_seconds=min_seconds))
+    assert len(json.loads((out / "stills/result.json").read_text())["objects"]) == num_objects
 
 
 @pytest.mark.parametrize(
