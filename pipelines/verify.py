@@ -78,6 +78,8 @@ def verdict(report: VerifyReport) -> str:
     found = plural(len(report.problems), "problem") if report.problems else "nothing differs"
     if not report.is_sound and not report.problems:
         found = "the footage of all sampled videos is gone"
+    if any(problem.kind in ("shard_missing", "shard_bytes") for problem in report.problems):
+        found += " (gwm ingest with --keep-recipe rebuilds damaged frames, and gwm segment-dataset damaged masks)"
     compared = f"{report.num_compared} of {plural(report.num_sampled, 'sampled video')} rebuilt"
     if report.num_frames:
         compared += (

@@ -21,7 +21,7 @@ def plan_footage(
     Returns the rows, the totals and the cost estimate as JSON-ready values. The estimate requires processing a sample;
     with ``cost=False`` that is skipped and the estimate is None.
     """
-    recipe = make_recipe(request, dataset)
+    recipe = make_recipe(request, dataset, read_only=True)
     with ConsoleProgress("read footage") as progress:
         plan = prepare_ingest(
             sources, dataset, recipe, policy=policy, read_only=True, on_progress=progress, settings=load_settings()

@@ -76,6 +76,16 @@ def present_ids(uri: str) -> set[str]:
     return set() if entries is None else set(entries["min.video_id"].to_pylist())
 
 
+def clip_times(uri: str, video: StoredVideo) -> dict[int, tuple[float, float]]:
+    """Return the seconds of each shot's first and last frame by the log, which has none up to release 0.2.0."""
+    entries = pa.table(open_table(table_uri(uri, FRAMES_TABLE)).get_add_actions(flatten=True))
+    own = entries.filter(pc.is_in(entries["path"], pa.array([shard.path for shard in video.shards])))
+    spans = {row["path"]: (row.get("min.time_seconds"), row.get("max.time_seconds")) for row in own.to_pylist()}
+    if len(spans) < len(video.shards) or any(None in span for span in spans.values()):
+        return {}
+    return {clip.shot: (spans[clip.shards[0].path][0], spans[clip.shards[-1].path][1]) for clip in video.clips}
+
+
 def _newest_entries(uri: str) -> pa.Table | None:
     table = find_table(frames := table_uri(uri, FRAMES_TABLE))
     return None if table is None else read_entries(table, frames)

@@ -99,6 +99,17 @@ def find_table(uri: str) -> DeltaTable | None:
         return None
 
 
+def read_table(table: DeltaTable, uri: str, columns: list[str] | None = None) -> pa.Table:
+    """Return the rows of the table of clips or of rejections, which only describe a dataset's footage."""
+    try:
+        return pa.table(table.scan(columns=columns).read_all())
+    except Exception as error:  # deltalake's reader raises a plain Exception
+        raise StorageError(
+            f"can not read {uri} ({_causes(error)}): if its storage is reachable, restore this folder from a backup or "
+            "delete it, which keeps all frames and masks"
+        ) from error
+
+
 def commit_properties(metadata: dict[str, Any] | None = None) -> CommitProperties:
     """Return commit options that record this release and make the commit fail if another writer was first."""
     return CommitProperties(custom_metadata={_RELEASE_KEY: VERSION, **(metadata or {})}, max_commit_retries=0)

@@ -23,7 +23,7 @@ from tasks.credentials import conceal
 from tasks.dataset._catalog import present_ids
 from tasks.dataset._fingerprint import NUM_BYTES, FingerprintBuilder, near_duplicates
 from tasks.dataset._snapshot import ClipKey
-from tasks.dataset._tables import CLIPS_TABLE, find_table, merge_rows, table_uri
+from tasks.dataset._tables import CLIPS_TABLE, find_table, merge_rows, read_table, table_uri
 from tasks.dataset.flow_codec import num_clamped_components
 from tasks.dataset.writer import FrameRow, VideoLabel
 
@@ -188,7 +188,7 @@ def read_clips(uri: str, columns: Sequence[str] | None = None) -> pa.Table:
     if table is None:
         return wanted.empty_table()
     stored = {field.name for field in table.schema().fields}
-    found = pa.table(table.scan(columns=[name for name in wanted.names if name in stored]).read_all())
+    found = read_table(table, table_uri(uri, CLIPS_TABLE), [name for name in wanted.names if name in stored])
     for name in set(wanted.names) - stored:
         found = found.append_column(name, pa.nulls(len(found), wanted.field(name).type))
     return found.select(wanted.names).cast(wanted)

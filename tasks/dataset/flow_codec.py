@@ -88,17 +88,15 @@ def decode_flow(data: bytes | memoryview) -> Flow:
     if steps_per_pixel < 1 or not has_size or min(rows, columns) < (1 if stride == 1 else 2):
         raise DatasetError(
             f"stored optical flow claims {height}x{width} at 1/{steps_per_pixel} px and a value every {stride} px: "
-            "its header is damaged; ingest the video again"
+            "its header is damaged"
         )
     num_bytes = 4 * rows * columns
     try:
         plain = pa.Codec("zstd").decompress(memoryview(data)[start:], decompressed_size=num_bytes)
     except (OSError, ValueError) as error:
-        raise DatasetError(f"stored optical flow is damaged ({error}); ingest the video again") from error
+        raise DatasetError(f"stored optical flow is damaged ({error})") from error
     if plain.size != num_bytes:
-        raise DatasetError(
-            f"stored optical flow holds {plain.size} bytes, expected {num_bytes}; ingest the video again"
-        )
+        raise DatasetError(f"stored optical flow holds {plain.size} bytes, expected {num_bytes}")
     stored = _decode_pixels(np.frombuffer(plain, np.uint8).reshape(2, 2, rows, columns), steps_per_pixel)
     return stored if (rows, columns) == (height, width) else _upsample(stored, height, width)
 
@@ -110,13 +108,10 @@ def num_clamped_components(data: bytes | memoryview) -> int:
 
 def _read_header(data: bytes | memoryview) -> tuple[int, int, int, int, int]:
     if len(data) < _HEADER.size:
-        raise DatasetError(f"stored optical flow has {len(data)} bytes, less than its header; ingest the video again")
+        raise DatasetError(f"stored optical flow has {len(data)} bytes, less than its header")
     magic, version, *rest = _HEADER.unpack_from(data)
     if magic != _MAGIC or version not in (1, 2, 3):
-        raise DatasetError(
-            f"stored optical flow starts with {magic!r} version {version}, expected {_MAGIC!r} 1 to 3; ingest the "
-            "video again with this version of the project"
-        )
+        raise DatasetError(f"stored optical flow starts with {magic!r} version {version}, expected {_MAGIC!r} 1 to 3")
     return (version, *rest)
 
 

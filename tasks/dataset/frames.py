@@ -34,7 +34,7 @@ from tasks.dataset._schema import flow_column
 from tasks.dataset._snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import MASK_COLUMNS, decode_objects
-from tasks.dataset.rows import StoredRow, why_unreadable
+from tasks.dataset.rows import StoredRow, damage_error, why_unreadable
 from tasks.errors import DatasetError, StorageError
 from tasks.storage import Location, with_retries
 
@@ -171,14 +171,20 @@ class FrameReader:
                 f"frame {frame + gap} must be one of its {self._stored[clip][1].num_frames} frames"
                 + (f", and the earlier of the two a multiple of {recipe.flow_stride}" if recipe.flow_stride > 1 else "")
             )
-        return torch.from_numpy(decode_flow(stored))
+        try:
+            return torch.from_numpy(decode_flow(stored))
+        except DatasetError as error:
+            raise self._damaged(clip, frame, str(error)) from error
+
+    def _damaged(self, clip: int, frame: int, what: str) -> DatasetError:
+        number, stored = self._stored[clip]
+        shard = self._snapshots[number].frames / stored.shard_of(frame).path
+        return damage_error(shard, f"in clip {stored.clip!r}, frame {frame}: {what}")
 
     def _decoded(self, clip: int, frame: int, jpeg: bytes | None) -> Tensor:
         pixels = None if not jpeg else cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR)
         if pixels is None:
-            raise DatasetError(
-                f"clip {self.clip_name(clip)!r}, frame {frame}: the stored image is damaged; ingest the video again"
-            )
+            raise self._damaged(clip, frame, "the stored image is damaged")
         return _to_tensor(pixels)
 
     def _read_row(self, clip: int, frame: int, columns: tuple[str, ...]) -> StoredRow:

@@ -15,6 +15,7 @@ import logging
 from collections.abc import Collection
 from contextlib import suppress
 
+from tasks.dataset._damage import is_whole_archive
 from tasks.dataset.keyframes import evict
 from tasks.dataset.windows import Window
 from tasks.errors import StorageError
@@ -38,11 +39,12 @@ def masks_file(window: Window, key: str) -> Location:
 
 
 def read_cached(file: Location) -> bytes:
-    """Return the content of a file, or nothing if it can not be read."""
+    """Return the content of a file, or nothing if it can not be read. Measurements have a checksum of their own."""
     try:
-        return file.read_bytes()
+        content = file.read_bytes()
     except StorageError:
         return b""
+    return content if not file.name.endswith(".npz") or is_whole_archive(content, "masks") else b""
 
 
 def write_cached(file: Location, content: bytes) -> None:

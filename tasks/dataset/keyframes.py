@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
+import zlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -20,6 +22,7 @@ from datetime import UTC, datetime, timedelta
 
 from safetensors import SafetensorError
 from safetensors.torch import load, save
+from torch import Tensor
 from torch.nn import functional as F
 
 from model.images import resize_flow, similar_size
@@ -31,6 +34,8 @@ from tasks.errors import DatasetError, StorageError
 from tasks.release import stamped, unstamped
 from tasks.storage import Location, location, with_retries
 
+logger = logging.getLogger(__name__)
+
 FORMAT = 2
 CACHED_PARTS: tuple[PairPart, ...] = ("image", "later_image", "flow", "pseudo_label", "tokens", "change")
 
@@ -38,6 +43,7 @@ _FOLDER = "keyframes"
 _STRIDE = 8
 _GAP = 2
 _LEASES = "leases"
+_CHECKSUM = "crc32"  # of the tensors; files up to 0.6.0 have none
 _FLOW_SIZE = (256, 448)
 _HELD_OUT_FRACTION = 0.2
 _GRACE = timedelta(days=1)  # another training may be about to read a file that is younger
@@ -95,7 +101,8 @@ def _gap(window: Window) -> int:
 
 def write_view(view: View, producer: str, pair: FramePair) -> None:
     """Store a view atomically. One that another process stored first is kept."""
-    content = save({part: getattr(pair, part).contiguous() for part in CACHED_PARTS})
+    parts = {part: getattr(pair, part).contiguous() for part in CACHED_PARTS}
+    content = save(parts, {_CHECKSUM: _checksum(save(parts))})
     with_retries(lambda: view.file(producer).write_new(content))
 
 
@@ -104,10 +111,36 @@ def read_view(view: View, producer: str) -> FramePair:
     file = view.file(producer)
     if not with_retries(file.exists):
         raise DatasetError(f"{view.window} has no keyframe at {file.uri}: gwm train and gwm retrain compute it")
+    if (parts := _parts(with_retries(file.read_bytes))) is None:
+        raise DatasetError(f"{file.uri} is damaged: the next training computes it again")
+    return FramePair(gap=_gap(view.window), **parts)
+
+
+def is_intact(file: Location) -> bool:
+    """Return whether a cached view can be read. A damaged one is deleted, so that it is computed again."""
+    if _parts(with_retries(file.read_bytes)) is not None:
+        return True
+    logger.warning("%s is damaged, and is computed again", file.uri)
+    with_retries(file.delete)
+    return False
+
+
+def _parts(content: bytes) -> dict[str, Tensor] | None:
+    """Return the tensors of a view; None if its bytes are damaged."""
     try:
-        return FramePair(gap=_gap(view.window), **load(with_retries(file.read_bytes)))
-    except SafetensorError as error:
-        raise DatasetError(f"{file.uri} is damaged ({error}): delete it, and train again") from error
+        parts = load(content)
+    except (SafetensorError, KeyError):  # the latter for an unknown dtype
+        return None
+    stored = json.loads(content[8 : _header_end(content)]).get("__metadata__", {}).get(_CHECKSUM)
+    return parts if parts.keys() == set(CACHED_PARTS) and stored in (None, _checksum(content)) else None
+
+
+def _header_end(content: bytes) -> int:
+    return 8 + int.from_bytes(content[:8], "little")
+
+
+def _checksum(content: bytes) -> str:
+    return str(zlib.crc32(memoryview(content)[_header_end(content) :]))
 
 
 def cached_files(uri: str) -> dict[str, Location]:
@@ -130,13 +163,21 @@ def without_leased(files: Iterable[Location], uri: str) -> list[Location]:
     """Return those of a dataset's cached views that no training has leased, and delete the expired leases."""
     leased = set()
     for file in with_retries((location(uri) / _FOLDER / _LEASES).list):
-        lease = unstamped(json.loads(with_retries(file.read_bytes)), file.uri)
-        if datetime.fromisoformat(lease["until"]) > datetime.now(UTC):
-            leased.update(lease["windows"])
+        if windows := _leased_windows(file):
+            leased.update(windows)
         else:
             with suppress(StorageError):
                 file.delete()
     return [file for file in files if f"{file.parent.name}/{file.name.rsplit('-', 2)[0]}" not in leased]
+
+
+def _leased_windows(file: Location) -> list[str]:
+    """Return the windows of a lease; none if it has expired or is damaged. A running training renews it."""
+    with suppress(json.JSONDecodeError, UnicodeDecodeError, KeyError, AttributeError):
+        lease = unstamped(json.loads(with_retries(file.read_bytes)), file.uri)
+        if datetime.fromisoformat(lease["until"]) > datetime.now(UTC):
+            return list(lease["windows"])
+    return []
 
 
 def evict(unused: Iterable[Location], num_kept: int) -> None:

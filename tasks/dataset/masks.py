@@ -30,12 +30,12 @@ import pyarrow.parquet as pq
 from deltalake.transaction import AddAction
 
 from model.masks import MAX_8_BIT_ID, Ids, narrowed, run_lengths
+from tasks.dataset._damage import damaged_shards
 from tasks.dataset._entries import (
     add_action,
     commit_shards,
     create_table,
     entries_of,
-    file_names,
     limit_data_skipping,
     read_entries,
 )
@@ -133,10 +133,10 @@ def _covering(published: Iterable[ClipMasks], clips: Iterable[StoredClip]) -> li
 
 
 def complete_masks(uri: str, clips: Iterable[StoredClip]) -> list[ClipMasks]:
-    """Return the published masks of ``clips`` that cover all frames and whose files all exist."""
-    published = read_masks(uri)
-    files = file_names(table_uri(uri, MASKS_TABLE))
-    return [masks for masks in _covering(published, clips) if masks.paths <= files]
+    """Return the published masks of ``clips`` that cover all frames and whose files are all whole."""
+    covering = _covering(read_masks(uri), clips)
+    damaged = damaged_shards(mask_folder(uri), ((shard, each.written_ms) for each in covering for shard in each.shards))
+    return [masks for masks in covering if not masks.paths & damaged]
 
 
 def mask_folder(uri: str) -> Location:

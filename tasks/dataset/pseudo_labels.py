@@ -13,18 +13,20 @@ teacher's objects at a higher resolution; files up to 0.5.0 lack it.
 from __future__ import annotations
 
 import io
-import zipfile
-import zlib
+import logging
 from typing import Any
 
 import numpy as np
 from jaxtyping import UInt8
 
+from tasks.dataset._damage import ARCHIVE_ERRORS, is_whole_archive
 from tasks.dataset.windows import Window
 from tasks.dataset.windows import sample_windows as sample_windows  # its place in earlier releases
 from tasks.errors import DatasetError
 from tasks.release import refuse_newer
 from tasks.storage import Location, location, with_retries
+
+logger = logging.getLogger(__name__)
 
 _FORMAT = 1
 
@@ -32,6 +34,18 @@ _FORMAT = 1
 def label_file(window: Window, teacher: str) -> Location:
     """Return where the pseudo-labels of a window are stored; ``teacher`` is the teacher's key."""
     return location(window.dataset.uri) / "pseudo_labels" / teacher / f"{window.key}.npz"
+
+
+def has_pseudo_labels(window: Window, teacher: str) -> bool:
+    """Return whether a window has intact pseudo-labels. A damaged file is deleted, so that it is computed again."""
+    file = label_file(window, teacher)
+    if not with_retries(file.exists):
+        return False
+    if is_whole_archive(with_retries(file.read_bytes), "format"):
+        return True
+    logger.warning("%s is damaged, and is computed again", file.uri)
+    with_retries(file.delete)
+    return False
 
 
 def write_pseudo_labels(window: Window, teacher: str, probabilities: UInt8[np.ndarray, "t h w"], **more: Any) -> None:
@@ -55,14 +69,13 @@ def _read(window: Window, teacher: str, array: str, *, is_optional: bool = False
     file = legacy if with_retries(legacy.exists) else file
     if not with_retries(file.exists):
         raise DatasetError(f"{window} has no pseudo-labels at {file.uri}: gwm train and gwm retrain compute them")
+    content = with_retries(file.read_bytes)
     try:
-        with np.load(io.BytesIO(with_retries(file.read_bytes))) as archive:
+        with np.load(io.BytesIO(content)) as archive:
             row_format = int(archive["format"])
             is_known = row_format == _FORMAT and not (is_optional and array not in archive)
             probabilities = archive[array] if is_known else np.zeros(0, np.uint8)
-    except (ValueError, KeyError, EOFError, zipfile.BadZipFile, zlib.error) as error:
-        raise DatasetError(
-            f"{file.uri} is damaged ({error}): delete it, and the next training recomputes it"
-        ) from error
+    except ARCHIVE_ERRORS as error:
+        raise DatasetError(f"{file.uri} is damaged ({error}): the next training computes it again") from error
     refuse_newer(row_format, _FORMAT, file.uri)
     return np.asarray(probabilities)

@@ -13,7 +13,7 @@ from typing import Any
 import pyarrow as pa
 
 from tasks.credentials import conceal, is_concealed, redact, reveal
-from tasks.dataset._tables import REJECTED_TABLE, find_table, merge_rows, table_exists, table_uri
+from tasks.dataset._tables import REJECTED_TABLE, find_table, merge_rows, read_table, table_exists, table_uri
 from tasks.errors import Rejection
 
 SCHEMA = pa.schema(
@@ -54,7 +54,7 @@ class RecordedRejection(Rejection):
 def read_rejected(uri: str) -> tuple[RecordedRejection, ...]:
     """Return all rejections of a dataset, newest first."""
     table = find_table(table_uri(uri, REJECTED_TABLE))
-    rows = [] if table is None else pa.table(table.scan().read_all()).to_pylist()
+    rows = [] if table is None else read_table(table, table_uri(uri, REJECTED_TABLE)).to_pylist()
     rejections = (RecordedRejection(**_concealed(row)) for row in rows)
     return tuple(sorted(rejections, key=lambda rejection: (rejection.last_seen, rejection.source), reverse=True))
 

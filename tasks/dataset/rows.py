@@ -6,6 +6,7 @@ random access instead (``frames.py``).
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tasks.dataset._damage import report_damage
 from tasks.dataset._snapshot import StoredClip
 from tasks.dataset._tables import MASKS_TABLE
 from tasks.errors import DatasetError, StorageError, TransientStorageError
@@ -92,7 +94,6 @@ def why_unreadable(shard: Location, error: Exception) -> DatasetError | Transien
     pyarrow raises the same errors for a broken connection as for damaged bytes, so this reads the whole file again.
     """
     first_line = (str(error).splitlines() or [type(error).__name__])[0]
-    is_mask = shard.parent.name == MASKS_TABLE
     try:
         file = pq.ParquetFile(pa.BufferReader(shard.read_bytes()))
         for group in range(file.metadata.num_row_groups):
@@ -100,13 +101,21 @@ def why_unreadable(shard: Location, error: Exception) -> DatasetError | Transien
     except StorageError as failure:
         if is_transient(failure):
             return TransientStorageError(str(failure))
-        maker = "gwm segment-dataset" if is_mask else "ingest"
-        return DatasetError(f"shard {shard.uri} can not be read, since it was removed ({failure}); {maker} rebuilds it")
+        return damage_error(shard, f"it was removed ({failure})")
     except (pa.ArrowException, OSError) as damage:
-        what = f"shard {shard.uri} can not be read, since it is damaged ({damage})"
-        maker = "delete the file and run gwm segment-dataset" if is_mask else "run gwm ingest"
-        return DatasetError(f"{what}; {maker} to rebuild it, and gwm verify to find other damage")
+        return damage_error(shard, f"it is damaged ({' '.join(str(damage).split())})")
     return TransientStorageError(f"shard {shard.uri} is temporarily unreadable ({first_line})")
+
+
+def damage_error(shard: Location, cause: str) -> DatasetError:
+    """Report a shard to the command that rebuilds it, and return the error that names that command."""
+    report_damage(shard)
+    dataset = shlex.quote(shard.parent.parent.uri)
+    if shard.parent.name == MASKS_TABLE:
+        advice = f"`gwm segment-dataset --dataset {dataset}`, with the --model of these masks if they had one"
+    else:
+        advice = f"`gwm ingest FOOTAGE --dataset {dataset} --keep-recipe`, or by `gwm retrain`"
+    return DatasetError(f"shard {shard.uri} can not be read, since {cause}; rebuild it by {advice}")
 
 
 @contextmanager

@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
+from itertools import compress
 from typing import NamedTuple
 
 import torch
@@ -23,12 +24,15 @@ from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens, resize_in
 from model.types import FramePair
 from model.video import FRAME_RATE
 from model.video.cues.trained import rois_around
+from tasks.compute import mapped
 from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset._internal import has_pseudo_labels
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.keyframes import (
     View,
     cached_files,
     evict,
+    is_intact,
     read_keyframe,
     renew_lease,
     training_views,
@@ -63,6 +67,7 @@ from tasks.weights.features import fetch_backbone
 logger = logging.getLogger(__name__)
 
 _VIEW_SIZE = (128, 224)  # of a view of 16:9
+_NUM_READERS = 4
 
 
 class _Missing(NamedTuple):
@@ -105,17 +110,16 @@ def label_datasets(
     if producer:
         renew_lease(sample.training, producer)
         cached = {pin.uri: cached_files(pin.uri) for pin in datasets}
-        present = {uri for files in cached.values() for uri in files}
+        needed = {each.file(producer).uri for window in sample.training for each in training_views(window)}
+        stored = [file for files in cached.values() for uri, file in files.items() if uri in needed]
+        present = {file.uri for file in compress(stored, mapped(is_intact, stored, _NUM_READERS))}
         for window in sample.training:
             views[window.key] = [each for each in training_views(window) if each.file(producer).uri not in present]
-        needed = {each.file(producer).uri for window in sample.training for each in training_views(window)}
         unleased = (file for uri, files in cached.items() for file in without_leased(files.values(), uri))
         unused = (file for file in unleased if file.uri not in needed)
         evict(unused, num_kept=plan.max_frames // 4)  # two views of every eighth frame
-    wanted = [
-        _Missing(window, not with_retries(label_file(window, teacher).exists), views.get(window.key, []))
-        for window in sample.windows
-    ]
+    unlabelled = {window.key for window in _unlabelled(sample.windows, teacher)}
+    wanted = [_Missing(window, window.key in unlabelled, views.get(window.key, [])) for window in sample.windows]
     if missing := [each for each in wanted if each.needs_labels or each.views]:
         prove_writable(label_file(missing[0].window, teacher).parent)
         compared = windows_to_measure(plan, datasets)
@@ -135,9 +139,14 @@ def label_windows(
     on_progress: Callable[[int, int], None],
 ) -> None:
     """Store a predictor's pseudo-labels where they are missing. The ``compared`` windows share measurements."""
-    unlabelled = (window for window in windows if not with_retries(label_file(window, key).exists))
+    unlabelled = _unlabelled(windows, key)
     if missing := [_Missing(window, True, [], is_compared=window.key in compared) for window in unlabelled]:
         _compute(missing, spec, _Work(key, "", None), settings, on_progress)
+
+
+def _unlabelled(windows: Sequence[Window], teacher: str) -> list[Window]:
+    found = mapped(partial(has_pseudo_labels, teacher=teacher), windows, _NUM_READERS)
+    return [window for window, is_labelled in zip(windows, found, strict=True) if not is_labelled]
 
 
 def describe_sample(plan: TrainingPlan, datasets: Sequence[DatasetPin]) -> str:

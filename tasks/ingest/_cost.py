@@ -153,7 +153,7 @@ def read_headers(
 
 def _read(video: Clip, recipe: Recipe | DecodeOptions) -> Footage:
     try:
-        whole = rows_of(probe(video.item), recipe)
+        whole = rows_of(probe(video.item, recipe.limits() if isinstance(recipe, DecodeOptions) else None), recipe)
     except FootageError as error:
         return Footage(problem=str(error))
     budget = excerpt_budget(video.item, recipe) if isinstance(recipe, Recipe) else None

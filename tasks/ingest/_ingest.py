@@ -21,7 +21,7 @@ from tasks.compute.shares import PoolResources
 from tasks.dataset import Recipe, dataset_exists, open_dataset, present_videos, remove_videos
 from tasks.dataset.kept import read_kept
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
-from tasks.errors import DatasetError, describe_unavailable
+from tasks.errors import DatasetError, InputError, describe_all, describe_unavailable
 from tasks.ingest._allowance import with_allowances
 from tasks.ingest._cost import settings_for
 from tasks.ingest._find import HashProgress, find_footage, missing_sources
@@ -29,12 +29,11 @@ from tasks.ingest._hashes import HashCache
 from tasks.ingest._outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
 from tasks.ingest._plan import IngestPlan, plan_ingest
 from tasks.ingest._publisher import Publisher
+from tasks.ingest._repair import find_damaged, repair_videos
 from tasks.ingest._worker import IngestJob, IngestWorker, ingest_pool
 from tasks.ingest_options import IngestPolicy
 from tasks.settings import Settings
 from tasks.storage import location, prove_writable, with_retries
-
-_REASONS_LISTED = 20
 
 
 def prepare_ingest(
@@ -59,15 +58,20 @@ def prepare_ingest(
     if not read_only:
         prove_writable(location(dataset_uri))
     hashes = with_retries(lambda: HashCache(dataset_uri, read_only=read_only))
-    found = find_footage(
-        sources,
-        hashes,
-        on_progress,
-        retry=not read_only,
-        exclude=policy.exclude if policy else (),
-        read_stored=lambda: present_videos(dataset_uri),
-        settings=settings,
-    )
+    try:
+        found = find_footage(
+            sources,
+            hashes,
+            on_progress,
+            retry=not read_only,
+            exclude=policy.exclude if policy else (),
+            read_stored=lambda: present_videos(dataset_uri),
+            settings=settings,
+        )
+    except InputError:
+        if policy and policy.prune and find_damaged(dataset_uri, read_only=read_only):  # which need no footage to go
+            return IngestPlan(recipe=recipe, videos=(), policy=policy)
+        raise
     del hashes  # frees 400 bytes per video
     present, rejected = with_retries(lambda: (present_videos(dataset_uri), read_rejected(dataset_uri)))
     plan = plan_ingest(
@@ -80,11 +84,25 @@ def prepare_ingest(
         policy=policy,
     )
     plan = replace(plan, ignored_files=found.ignored_files)
+    if read_only:
+        plan = _with_damage(plan, dataset_uri)
     if not (recipe.excerpt_budget and plan.to_ingest):
         return plan
     ids = {video.wanted.video_id for video in plan.to_ingest}
     ids |= {stored.video_id for video in plan.to_ingest for stored in video.replaces}
     return with_allowances(plan, present, with_retries(lambda: read_kept(dataset_uri, ids)))
+
+
+def _with_damage(plan: IngestPlan, dataset_uri: str) -> IngestPlan:
+    """Say in a plan which of its unchanged videos ``run_ingest`` will rebuild."""
+    damaged = {each.video.video_id for each in find_damaged(dataset_uri, read_only=True)}
+    videos = (
+        replace(video, reason="damaged", explanation="damaged: will be rebuilt from its source")
+        if video.reason == "unchanged" and video.wanted.video_id in damaged
+        else video
+        for video in plan.videos
+    )
+    return replace(plan, videos=tuple(videos))
 
 
 def run_ingest(
@@ -98,6 +116,7 @@ def run_ingest(
     """Execute a plan. The call is idempotent: videos that were already committed or rejected are not processed again.
 
     Faulty footage becomes a rejection. Videos that hit a transient failure are retried a few times, after all others.
+    Then the dataset's damaged videos are rebuilt, whether or not the plan names them.
 
     Args:
         plan: The result of ``prepare_ingest``.
@@ -108,18 +127,25 @@ def run_ingest(
 
     Raises:
         StorageError, WeightsError, ServiceError: For failures that affect every video.
-        DatasetError: If none of the footage is in the dataset afterwards; the message lists the reasons.
+        DatasetError: If none of the footage is in the dataset afterwards; the message lists the reasons. Or
+            if the footage of a damaged video is gone.
     """
     publisher = Publisher(plan, dataset_uri, on_video)
     with_retries(publisher.skip_finished)
     if publisher.pending:
-        settings = settings_for(publisher.pending, plan.recipe, settings)
-        with ingest_pool(plan, len(publisher.pending), dataset_uri, settings, weights) as (job, share):
+        fitted = settings_for(publisher.pending, plan.recipe, settings)
+        with ingest_pool(plan, len(publisher.pending), dataset_uri, fitted, weights) as (job, share):
             _ingest_pending(publisher, job, share)
     version = with_retries(lambda: _finalize(plan, dataset_uri))
-    videos = (*publisher.outcomes, *outcomes_of_plan(plan))
+    repaired = repair_videos(dataset_uri, settings, weights, prune=plan.policy.prune)
+    if repaired:
+        version = open_dataset(dataset_uri).version
+    sources = {outcome.source for outcome in repaired}
+    others = (each for each in outcomes_of_plan(plan) if not (each.reason == "unchanged" and each.source in sources))
+    videos = (*publisher.outcomes, *repaired, *others)
     summary = IngestSummary(version=version, videos=videos, ignored_files=plan.ignored_files)
-    _require_any(summary.videos, dataset_uri)
+    if not repaired:
+        _require_any(summary.videos, dataset_uri)
     return summary
 
 
@@ -186,5 +212,5 @@ def _contains_any(place: str, sources: Sequence[str]) -> bool:
 def _require_any(videos: Sequence[VideoOutcome], dataset_uri: str) -> None:
     has_original = any(video.status == "skipped" and "near_duplicate" in video.explanation for video in videos)
     if videos and not has_original and not any(video.is_in_dataset for video in videos):
-        listed = "; ".join(f"{video.source} ({video.explanation})" for video in videos[:_REASONS_LISTED])
+        listed = describe_all([f"{video.source} ({video.explanation})" for video in videos])
         raise DatasetError(f"nothing was ingested into {dataset_uri}, because every source was rejected: {listed}")

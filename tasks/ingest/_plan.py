@@ -42,6 +42,7 @@ Reason = Literal[
     "recipe_changed",
     "tried_again",
     "unchanged",
+    "damaged",
     "renamed",
     "copy",
     "duplicate",

@@ -10,6 +10,7 @@ from tasks.dataset import SCHEMA_VERSION, Recipe, present_recipes
 from tasks.errors import InputError, WeightsError
 from tasks.ingest_options import RecipeRequest
 from tasks.settings import Settings
+from tasks.storage import location
 from tasks.weights import cached_file, fetch_weights, parse_gaps
 from tasks.weights.optical_flow import DEFAULT_WEIGHTS, build_estimator
 
@@ -20,6 +21,9 @@ _FLOW_STRIDE = 8
 _FLOW_MAX_SIDE = 448
 _RAFT = "raft-small"
 """What ``RecipeRequest.keyframes`` stands for."""
+
+_AWAITS_RAFT = "awaits_raft"
+"""An empty file in a dataset that has DIS only because the download of RAFT failed."""
 
 _JPEG_QUALITY = 95
 
@@ -32,7 +36,11 @@ _CAMERA_SAMPLE = re.compile(r"-\d{8}-\d{4}-(event|quiet)\.mp4$")  # as gwm watch
 
 
 def make_recipe(
-    request: RecipeRequest | None = None, dataset_uri: str | None = None, *, keep_everything: bool = False
+    request: RecipeRequest | None = None,
+    dataset_uri: str | None = None,
+    *,
+    keep_everything: bool = False,
+    read_only: bool = False,
 ) -> Recipe:
     """Resolve a user's request into a recipe.
 
@@ -40,6 +48,7 @@ def make_recipe(
     The recipe of the dataset at ``dataset_uri`` is used if the request has ``keep_recipe``. A keyframe recipe is also
     kept by a request without options, which would otherwise recompute all that the deployments have ingested.
     ``keep_everything`` replaces a recipe with excerpts, requested or in use, by one with keyframes.
+    Unless ``read_only``, the dataset remembers a failed download of RAFT, which later calls try again.
     """
     request = request or RecipeRequest()
     if request.excerpts or request.excerpt_budget:
@@ -61,6 +70,7 @@ def make_recipe(
         gaps = parse_gaps("davis") if recipe.gaps == _EXCERPT_GAPS else recipe.gaps
         whole = {"excerpt_budget": None, "flow_stride": stride, "jpeg_quality": quality, "gaps": gaps}
         recipe = recipe.model_copy(update=whole)
+    recipe = _with_raft(recipe, request, used, dataset_uri, read_only=read_only)
     if not recipe.gaps:
         if request.weights or request.sha256:
             raise InputError(
@@ -121,27 +131,45 @@ def _estimator(request: RecipeRequest, used: Recipe | None) -> tuple[str, str | 
         return "dis", request.sha256
     if request.weights or request.sha256:
         return _RAFT, request.sha256
-    if used and used.gaps and used.flow_stride > 1:  # whether a download works today must not recompute a dataset
+    if _has_keyframe_flow(used):  # whether a download works today must not recompute a dataset with DIS
+        assert used
         return used.flow_estimator, used.flow_weights_sha256
-    if problem := _why_no_raft():
-        _logger.warning(
-            "optical flow is computed with DIS instead of RAFT: %s. The dataset keeps DIS until you ingest its "
-            "footage with %s --estimator %s",
-            *(problem, "--excerpts" if request.excerpts else "--keyframes", _RAFT),
-        )
-        return "dis", None
-    return _RAFT, None
+    return "dis", None  # until ``_with_raft`` has fetched the weights
 
 
-def _why_no_raft() -> str | None:
+def _has_keyframe_flow(recipe: Recipe | None) -> bool:
+    return recipe is not None and bool(recipe.gaps) and recipe.flow_stride > 1
+
+
+def _with_raft(
+    recipe: Recipe, request: RecipeRequest, used: Recipe | None, dataset_uri: str | None, *, read_only: bool
+) -> Recipe:
+    """Replace DIS on keyframes by RAFT if its weights can be had, unless a user has chosen DIS now or earlier."""
+    marker = location(dataset_uri) / _AWAITS_RAFT if dataset_uri else None
+    is_awaited = marker is not None and marker.exists()
+    is_kept = request.keep_recipe and _has_keyframe_flow(used)
+    if request.estimator != "auto" and not is_kept:
+        if marker and is_awaited and not read_only:
+            marker.delete()
+        return recipe
+    is_open = is_awaited or not _has_keyframe_flow(used)
+    if not (is_open and _has_keyframe_flow(recipe) and recipe.flow_estimator == "dis"):
+        return recipe
     name = DEFAULT_WEIGHTS[_RAFT]
-    if Settings().features == "none" and not cached_file(name).exists():
-        return f"GWM_FEATURES=none turns off the download of {name}"
+    has_raft = dataset_uri is not None and any(each.flow_estimator == _RAFT for each in present_recipes(dataset_uri))
+    if Settings().features == "none" and not cached_file(name).exists() and not (is_awaited and has_raft):
+        _logger.warning("optical flow is computed with DIS instead of RAFT: GWM_FEATURES=none turns off its download")
+        return recipe
     try:
         fetch_weights(name)
     except WeightsError as error:
-        return str(error)
-    return None
+        if is_awaited and has_raft:  # DIS would replace the flow that RAFT has computed meanwhile
+            raise
+        _logger.warning("optical flow is computed with DIS instead of RAFT: %s. The next ingest tries again", error)
+        if marker and not read_only:
+            marker.write_bytes(b"")
+        return recipe
+    return recipe.model_copy(update={"flow_estimator": _RAFT})
 
 
 def is_camera_sample(source: str) -> bool:

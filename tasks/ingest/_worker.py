@@ -233,7 +233,7 @@ class IngestWorker:
             return None
         header = self._header(video.wanted)
         rate = self._job.limits.frame_rate_notice(header.frame_rate) if header.is_rate_assumed else None
-        return "; ".join(filter(None, (rate and f"{rate}, and ingest it into a new dataset", header.stream_notice)))
+        return rate and f"{rate}, and ingest it into a new dataset"
 
     def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[Clip]:
         """Yield each shot with its rows, which the caller must consume before advancing to the next shot.

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
-from itertools import dropwhile, islice, zip_longest
+from dataclasses import dataclass, field
+from itertools import islice, zip_longest
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks import scaled_size
 from model.optical_flow import OpticalFlowEstimator
 from tasks.compute import use_threads
 from tasks.dataset import FRAMES_TABLE, Recipe, StoredVideo, flow_column
@@ -25,8 +24,9 @@ from tasks.dataset.kept import SAME_TIME_SECONDS
 from tasks.dataset.rows import StoredRow, read_rows, time_range
 from tasks.dataset.writer import FrameRow
 from tasks.errors import DatasetError, FootageError
-from tasks.footage import DecodeOptions, FootageItem, Frame, check_source, iterate_frames, probe
+from tasks.footage import FootageItem, check_source, iterate_frames
 from tasks.ingest import IngestJob, estimator_of, frame_rows
+from tasks.ingest._internal import from_time, stored_options
 from tasks.inspection._shards import Problem, ProblemKind
 from tasks.limits import DecodeLimits
 from tasks.storage import location
@@ -116,32 +116,20 @@ class RebuildWorker:
         """Yield pairs of a stored and a rebuilt row; None where one side has no such row."""
         video = wanted.video
         recipe = wanted.video.recipe
-        options = self._options(video, item)
-        frames = iterate_frames(item, options, self._job.limits)
         columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
         folder = location(self._job.dataset_uri) / FRAMES_TABLE
+        options = stored_options(video, item, (time_range(folder, clip) for clip in video.clips), self._job.limits)
+        frames = iterate_frames(item, options, self._job.limits)
         estimator = self._estimator(recipe)
         # Split at the stored shot boundaries: the release that ingested the video may have detected other cuts.
         for clip in video.clips:
             if clip.shot - 1 in wanted.left_out:
                 (first,) = read_rows(folder, clip, ["time_seconds"], frames=[0])
-                frames = _from_time(frames, first["time_seconds"])
+                frames = from_time(frames, first["time_seconds"])
             rebuilt = frame_rows(estimator, islice(frames, clip.num_frames), recipe)
             yield from zip_longest(read_rows(folder, clip, columns), rebuilt)
         if video.clips[-1].shot + 1 not in wanted.left_out:
             yield from ((None, row) for row in frame_rows(estimator, frames, recipe))
-
-    def _options(self, video: StoredVideo, item: FootageItem) -> DecodeOptions:
-        """Return how the ingest decoded a video. Earlier releases did not make its pixels square."""
-        options = DecodeOptions(fps=video.recipe.fps, max_side=video.recipe.max_side)
-        if item.kind != "video":
-            return options
-        header = probe(item, self._job.limits)
-        if scaled_size(header.height, header.width, options.max_side) != (video.height, video.width):
-            options = replace(options, pixel_aspect=header.stretch)
-        folder = location(self._job.dataset_uri) / FRAMES_TABLE
-        times = (time_range(folder, clip) for clip in video.clips if video.recipe.excerpt_budget)
-        return replace(options, spans=tuple((first, last + SAME_TIME_SECONDS) for first, last in times))
 
     def _estimator(self, recipe: Recipe) -> OpticalFlowEstimator | None:
         key = f"{recipe.flow_estimator} {recipe.flow_weights_sha256}"
@@ -151,10 +139,6 @@ class RebuildWorker:
                 IngestJob(dataset_uri=job.dataset_uri, recipe=recipe, weights=job.weights, device=job.device)
             )
         return self._estimators[key]
-
-
-def _from_time(frames: Iterator[Frame], seconds: float) -> Iterator[Frame]:
-    return dropwhile(lambda frame: frame.time_seconds < seconds - SAME_TIME_SECONDS, frames)
 
 
 def _one_problem(video: StoredVideo, kind: ProblemKind, detail: str) -> VideoCheck:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tasks.dataset import StoredClip, StoredShard, StoredVideo
+from tasks.dataset._internal import report_damage
 from tasks.dataset.rows import read_shard_rows
 from tasks.errors import DatasetError, StorageError
 from tasks.storage import Location, read_digest
@@ -56,6 +57,7 @@ def _fault(place: Location, video: StoredVideo | StoredClip, shard: StoredShard)
         if num_bytes != shard.num_bytes:
             return "shard_bytes", f"{num_bytes} bytes, the log says {shard.num_bytes}"
         if not place.name.endswith(f"-{digest.hex()[:24]}.parquet"):
+            report_damage(place)  # its size and its time may be unchanged
             return "shard_bytes", f"its SHA-256 is {digest.hex()}, which does not match its name"
         rows = [tuple(row.values()) for row in read_shard_rows(place, ("video_id", "recipe_hash", "frame_index"))]
     except (StorageError, DatasetError, OSError) as error:

@@ -102,8 +102,26 @@ def test_the_cache_is_filled_once_and_shared_between_methods(tiny, tmp_path):
         assert (roles.rule, roles.object_segment) == ("fixed", other.method.num_segments - 1)  # in every clip
     for file in second:
         file.write_bytes(b"cut off")
-    with pytest.raises(DatasetError, match=r"is damaged .* delete it"):
+    with pytest.raises(DatasetError, match="is damaged: the next training computes it again"):
         train(config, dataset, None, settings)
+
+
+@pytest.mark.slow
+def test_damaged_pseudo_labels_keyframes_and_leases_are_made_again(tiny, tmp_path):
+    dataset = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,))
+    given = load_experiment("gwm", EXPERIMENTS, tiny), [open_dataset(dataset).pin], load_settings()
+    label_datasets(*given)
+    (labels,) = Path(dataset).glob("pseudo_labels/*/*.npz")
+    whole = {file: file.read_bytes() for file in (labels, *cache_of(dataset))}
+    _, truncated, altered, intact, _ = whole
+    written = intact.stat().st_mtime_ns
+    truncated.write_bytes(whole[truncated][:-9])
+    altered.write_bytes(whole[altered][:-9] + b"overwrite")
+    labels.write_bytes(whole[labels][:300] + b"damage" + whole[labels][306:])
+    Path(dataset, "keyframes/leases/other.json").write_text('{"until": "20')
+    assert label_datasets(*given) == 20
+    assert {file: file.read_bytes() for file in whole} == whole
+    assert intact.stat().st_mtime_ns == written
 
 
 @pytest.mark.minutes(cpu=2)

@@ -135,7 +135,7 @@ def test_missing_damaged_and_newer_files_are_named(tmp_path):
     assert np.array_equal(read_pseudo_labels(window, "default"), labels)
     file = label_file(window, "default")
     file.write_bytes(file.read_bytes()[:100])
-    with pytest.raises(DatasetError, match=r"is damaged .* delete it"):
+    with pytest.raises(DatasetError, match=r"is damaged .* the next training computes it again"):
         read_pseudo_labels(window, "default")
     np.savez(newer := io.BytesIO(), format=2)
     file.write_bytes(newer.getvalue())

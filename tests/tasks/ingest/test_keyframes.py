@@ -7,6 +7,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -175,3 +176,23 @@ def test_dis_replaces_only_default_weights_that_cannot_be_downloaded(
     for request in (replace(DEPLOYED, estimator="raft-small"), replace(DEPLOYED, weights="missing.pth")):
         with pytest.raises(WeightsError):
             make_recipe(request)
+
+
+def test_the_next_ingest_tries_the_download_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fetch = Mock(side_effect=WeightsError("no network"))
+    monkeypatch.setenv("GWM_FEATURES", "auto")
+    monkeypatch.setattr("tasks.ingest._recipes.fetch_weights", fetch)
+    monkeypatch.setattr("tasks.ingest._recipes.build_estimator", lambda *_: SimpleNamespace(weights_sha256=None))
+    clip = write_clip(tmp_path / "clip", 3, 0)
+    failed, chosen = str(tmp_path / "failed"), str(tmp_path / "chosen")
+    make_recipe(DEPLOYED, failed, read_only=True)
+    assert not Path(failed).exists()
+    ingest_here(clip, failed, make_recipe(DEPLOYED, failed))
+    ingest_here(clip, chosen, make_recipe(WITH_DIS, chosen))
+    assert make_recipe(DEPLOYED, failed).flow_estimator == "dis"
+
+    fetch.side_effect = None
+    for request in (DEPLOYED, RecipeRequest(), RecipeRequest(keyframes=True)):
+        assert [make_recipe(request, uri).flow_estimator for uri in (failed, chosen)] == ["raft-small", "dis"]
+    make_recipe(RecipeRequest(keyframes=True, estimator="dis"), failed)
+    assert make_recipe(DEPLOYED, failed).flow_estimator == "dis"

@@ -60,7 +60,7 @@ def test_a_damaged_file_is_found_and_named(snapshot: DatasetSnapshot, tmp_path: 
     file.write_bytes(file.read_bytes()[:-9])
     (problem,) = verify_dataset(snapshot, IN_THIS_PROCESS, sample="0").problems
     assert (problem.kind, problem.clip, problem.place) == ("shard_bytes", "fox", str(file))
-    with pytest.raises(DatasetError, match="delete the file and run gwm segment-dataset to rebuild it"):
+    with pytest.raises(DatasetError, match="rebuild it by `gwm segment-dataset --dataset"):
         export_dataset(snapshot, location(tmp_path / "out"), output="frames")
 
 
