@@ -20,6 +20,7 @@ from model.video._batching import in_parallel
 from model.video._cache import MeasurementCache
 from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, Reference, SegmentChunk
 from model.video._config import PredictorConfig
+from model.video._remnants import find_remnants
 from model.video._spool import FrameSpool
 from model.video.realtime import StreamIdentities, StreamTracks
 from model.video.refinement import refine_all
@@ -193,7 +194,15 @@ class VideoPredictor:
                 yield image, coarse.foreground
 
         refined = refine_all(self.config.refinement, masks(), self.networks.refiner)
-        return in_parallel(lambda each: _prediction(*each), ((waiting.popleft(), soft) for soft in refined))
+        return in_parallel(lambda each: self._without_remnants(*each), ((waiting.popleft(), soft) for soft in refined))
+
+    def _without_remnants(self, coarse: _CoarseFrame, soft: Float[Tensor, "h w"]) -> FramePrediction:
+        found = _prediction(coarse, soft)
+        min_area = self.config.track_filter.min_area(coarse.chunk.tracks.zoom)
+        if (remnants := find_remnants(found.ids, coarse.own_ids, min_area)) is None:
+            return found
+        keep = ~remnants
+        return _prediction(coarse, soft * torch.from_numpy(keep), (found.mask & keep, found.ids * keep))
 
     def _coarse_frames(self, chunks: Iterable[ChunkResult], frame_rate: float) -> Iterator[_CoarseFrame]:
         identities = StreamIdentities(self.config.track_filter, frame_rate)
