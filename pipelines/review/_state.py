@@ -38,7 +38,7 @@ def describe_clip(opened: OpenClip) -> dict[str, Any]:
         "width": clip.size[1],
         "step": display_stride(clip.size),
         "times": opened.times,
-        "is_video": is_video(clip.source),
+        "is_video": is_video(clip.source) and not clip.is_retimed,
         "has_overlay": (clip.folder / "overlay.mp4").exists(),
     }
 

@@ -18,12 +18,12 @@ from tasks.errors import InputError
 FOREGROUND_COLOUR = (255, 72, 58)
 """Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""
 
-# Six hues, then each time the saturated colour that is farthest in CIELAB from those before it. The DAVIS palette is
-# too dark for overlays, and its colours 1 and 9, or 3 and 11, differ only in brightness.
+# Chosen by farthest-point sampling in CIELAB, with those that resemble foliage or skin late. The DAVIS palette is too
+# dark for overlays, and its colours 1 and 9, or 3 and 11, differ only in brightness.
 _OVERLAY_COLOURS = (
     FOREGROUND_COLOUR, (0, 150, 255), (255, 225, 0), (0, 210, 90), (225, 60, 255),
-    (0, 240, 240), (105, 105, 45), (165, 60, 120), (255, 195, 150), (255, 180, 255),
-    (0, 90, 255), (165, 255, 0), (210, 135, 0), (0, 150, 165), (135, 165, 0),
+    (0, 240, 240), (165, 60, 120), (165, 255, 0), (255, 180, 255), (0, 90, 255),
+    (105, 105, 45), (255, 195, 150), (210, 135, 0), (0, 150, 165), (135, 165, 0),
     (195, 240, 150), (255, 0, 165), (15, 150, 90), (255, 120, 150), (165, 75, 45),
 )  # fmt: skip
 

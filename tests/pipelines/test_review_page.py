@@ -17,6 +17,7 @@ from playwright.sync_api import Browser, Page, expect
 import gwm
 from model.errors import WeightsError
 from pipelines.review import ReviewPage, review_page
+from tasks.local_paths import remember_paths
 from tasks.visualisation.pictures import FOREGROUND_COLOUR
 from tasks.visualisation.video import VideoWriter
 from tests.browser import chromium, shows, until
@@ -56,6 +57,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def results(original: Path, tmp_path: Path) -> Path:
+    remember_paths([str(original.parent / "fox.mp4")])  # each test has a GWM_HOME of its own
     return shutil.copytree(original, tmp_path / "out")
 
 

@@ -91,7 +91,7 @@ def _read_reviewed(root: str) -> dict[str, BenchmarkSequence]:
     videos = {name: sequence for name, sequence in found.items() if sequence.footage.kind != "image"}
     if not videos:
         raise DatasetError(
-            f"{root}: no clip was saved in gwm review: run that, and press Save in clips whose masks are right"
+            f"{root}: no clip was saved in gwm review: run that, and save corrections or mark clips as reviewed"
         )
     return videos
 

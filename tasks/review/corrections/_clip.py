@@ -20,6 +20,7 @@ from model.masks import Ids, Mask, PackedRegion
 from tasks.credentials import conceal
 from tasks.documents import read_document
 from tasks.errors import InputError, StorageError
+from tasks.local_paths import restore_path
 from tasks.review.corrections._corrections import (
     MAX_FILE_BYTES,
     Confirm,
@@ -73,7 +74,8 @@ class ClipReview:
         self.name = folder.name
         record = json.loads((folder / RESULT_FILE).read_bytes())
         self.num_frames = int(record["num_frames"])
-        self.source = conceal(str(record["source"]))
+        self.source = conceal(restore_path(str(record["source"])))
+        self.is_retimed = bool(record.get("assumed_frame_rate"))  # the footage itself has other timestamps
         self._lock = threading.RLock()
         self.is_reviewed = "review" in record  # saved with corrections, or marked as needing none
         self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))

@@ -11,16 +11,13 @@ from pathlib import Path
 from pydantic import TypeAdapter
 
 from tasks.credentials import conceal, reveal_all
-from tasks.decoding._internal import IMAGE_FRAME_RATE
 from tasks.errors import NewerReleaseError, StorageError
-from tasks.footage._internal import is_image_sequence
-from tasks.limits import DEFAULT_FRAME_RATE
+from tasks.local_paths import hide_path
 from tasks.release import stamped, unstamped
 from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
 from tasks.segmentation.results._cards import ClipCard, card_of
 from tasks.segmentation.results._result_folder import CORRECTIONS_FILE, POSTER_FILE, RESULT_FILE
 from tasks.segmentation.results._write import MASK_FOLDER, ClipSummary
-from tasks.settings import Settings
 from tasks.storage import Location, location
 from tasks.visualisation.pages import jpeg_of
 
@@ -40,32 +37,22 @@ def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
     """
     number = json.loads((folder / RESULT_FILE).read_bytes()).get("format", 1)
     stored = _Summary.dump_python(summary.without_pictures(), mode="json", exclude={"counts"})
+    stored["source"] = hide_path(summary.source)
     record = stamped({"request": request, "summary": stored}, number)
     (folder / SUMMARY_FILE).write_text(json.dumps(record), encoding="utf-8")
     (folder / POSTER_FILE).write_bytes(jpeg_of(summary.poster))
 
 
-def read_summary(result: Location, *, frame_rate: float | None = None) -> tuple[str, ClipSummary] | None:
+def read_summary(result: Location) -> tuple[str, ClipSummary] | None:
     """Return the key and the summary of a complete result; None if the clip has to be segmented.
 
-    ``frame_rate`` is that of footage that has none; by default it comes from the settings.
     Raises NewerReleaseError for a result in a newer format, which must not be overwritten.
     """
     if not (result / RESULT_FILE).exists() or (found := _read(result)) is None:
         return None
     _, summary = found
-    if not _is_timed_by(summary, frame_rate or Settings().decode.frame_rate):
-        return None
     is_complete = all(len((result / name).list()) == summary.num_frames for name in (MASK_FOLDER, OBJECT_FOLDER))
     return found if is_complete else None
-
-
-def _is_timed_by(summary: ClipSummary, stated_rate: float | None) -> bool:
-    """A stated rate replaces the times of images, but not those of a video."""
-    is_sequence = is_image_sequence(summary.kind, summary.source) and summary.num_frames > 1
-    if stated_rate is None:
-        return summary.assumed_frame_rate in (None, IMAGE_FRAME_RATE, DEFAULT_FRAME_RATE)
-    return summary.assumed_frame_rate == stated_rate or not (summary.assumed_frame_rate or is_sequence)
 
 
 def read_any_summary(result: Path) -> tuple[str, ClipSummary | None]:

@@ -20,6 +20,7 @@ from tasks.compute import mapped
 from tasks.credentials import conceal, map_strings, redact
 from tasks.errors import Rejection, StorageError
 from tasks.footage import natural_key
+from tasks.local_paths import without_folder, without_folders
 from tasks.segmentation.results._cards import ClipCard
 from tasks.segmentation.results._finished import read_card
 from tasks.segmentation.results._result_folder import PAGE_FILE, ResultFolder
@@ -49,14 +50,14 @@ def write_gallery(
     known.update((card.name, card) for card in made)
 
     def write(names: Iterable[str]) -> None:
-        cards = filter(None, map(known.get, names))
+        cards = (replace(card, source=without_folder(card.source)) for card in map(known.get, names) if card)
         with results.scratch(PAGE_FILE) as folder:
             render_into(
                 folder / PAGE_FILE,
                 "clips.html",
                 title="Segmented footage",
                 clips=_lines(_Card.dump_python(card, mode="json", exclude_defaults=True) for card in cards),
-                rejections=_lines(map(asdict, rejections)),
+                rejections=_lines(asdict(_without_local_folders(each)) for each in rejections),
                 first_line=Markup(_FIRST_LINE),
             )
             page.upload(folder / PAGE_FILE)
@@ -73,6 +74,11 @@ def write_gallery(
     except OSError as error:
         raise StorageError(f"can not write {page.uri}: {error}") from error
     return page.uri
+
+
+def _without_local_folders(rejection: Rejection) -> Rejection:
+    detail = without_folders(rejection.detail, rejection.source)
+    return replace(rejection, source=without_folder(rejection.source), detail=detail)
 
 
 def _is_outdated(card: ClipCard | None, written: float) -> bool:

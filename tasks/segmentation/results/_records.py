@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
 from model.masks import MAX_8_BIT_ID
+from tasks.credentials import map_strings
+from tasks.local_paths import hide_path, remember_paths, without_folder
 from tasks.registry import LoadedModel
 from tasks.release import VERSION
 from tasks.segmentation.objects import WIDE_IDS_FORMAT
-from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance
+from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, places_of
 from tasks.segmentation.results._finished import write_summary
 from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.results._write import ClipSummary
@@ -27,11 +29,23 @@ def write_records(
     if origin.supervised_model:
         foreground = {**record["foreground"], "label_free": False}
         record = {**record, "foreground": foreground, "supervised_model": origin.supervised_model}
-    page = summary.to_html(origin.model, origin.supervised_model, record.get("review"))
+    record = {**record, **{key: map_strings(record[key], hide_path) for key in ("source", "model") if key in record}}
+    model = origin.model.model_copy(update={"reference": without_folder(origin.model.reference)})
+    page = replace(summary, source=without_folder(summary.source)).to_html(
+        model, origin.supervised_model, record.get("review")
+    )
     (folder / PAGE_FILE).write_text(page, encoding="utf-8")
     (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
     (folder / PROVENANCE_FILE).write_text(origin.to_json(), encoding="utf-8")
     write_summary(folder, request, summary)
+    if origin.corrected:  # an earlier release may have made the result, or the footage may have moved
+        remember_paths(
+            [
+                summary.source,
+                origin.source,
+                *places_of(origin.model.reference, origin.model.uri, origin.model.provenance),
+            ]
+        )
 
 
 def record_of(summary: ClipSummary, model: LoadedModel) -> dict[str, Any]:

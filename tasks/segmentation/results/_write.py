@@ -88,7 +88,7 @@ class ClipSummary:
         cards: The largest objects with thumbnails, used only for the page.
         counts: Number of objects in each frame, used only for the page.
         formats: The export formats besides PNG, each with the ids of the objects that it shows; empty means all.
-        assumed_frame_rate: The rate by which the frames were timed, if the footage has none.
+        assumed_frame_rate: The rate by which the frames were timed, if the user stated it or the footage has none.
         notices: What the user should know about the frame rate and the audio of the output videos.
         removals: What the track filter removed, if that was too little for a warning; used only for the page.
     """
@@ -255,8 +255,6 @@ def write_drawn(
         counts=tuple(masks.counts),
         notices=video.audio_notices if video else (),
     )
-    if header and header.stream_notice:
-        summary = replace(summary, notices=(header.stream_notice, *summary.notices))
     if header and header.is_rate_assumed and clock is None:
         return _with_assumed_rate(summary, header.frame_rate, decode)
     return summary

@@ -56,9 +56,13 @@ def test_a_browser_lists_searches_and_sorts_the_clips(tmp_path: Path) -> None:
     ]
     made[2] = replace(made[2], signs={"empty in 3 of 9 frames": 0.33})
     made[3] = replace(made[3], object_names=("Libby", "red fox1"))
-    page = Path(write_gallery(results, made, [Rejection(source=HOSTILE, reason="corrupt", detail="<b>")]))
+    page = Path(
+        write_gallery(
+            results, made, [Rejection(source=f"https://example.org/{HOSTILE}", reason="corrupt", detail="<b>")]
+        )
+    )
     assert titles(page, "words=FOX1&order=doubt") == ["fox10", "b", "fox1"]
-    assert titles(page, "show=rejected") == ["&lt;/script&gt;&lt;b&gt;fox&lt;/b&gt; &amp; #1?.mp4"]
+    assert titles(page, "show=rejected") == ["https://example.org/&lt;/script&gt;&lt;b&gt;fox&lt;/b&gt; &amp; #1?.mp4"]
 
 
 def test_a_later_run_reads_only_what_has_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
