@@ -127,7 +127,7 @@ def test_an_iterator_that_turns_bad_leaves_no_file(tmp_path: Path) -> None:
         ({"source": VIDEO.astype(np.uint16) * 257}, "uint16 values from 0 to 65535"),
         ({"source": VIDEO > 0}, "has dtype bool"),
         ({"source": "missing.mp4"}, "nothing at .*missing.mp4"),
-        ({"source": "a.mp4", "fps": 30}, "fps=30: expected None with a path"),
+        ({"source": "a.mp4", "fps": 0}, "fps=0.0: expected frames per second"),
         ({"fps": 0}, "fps=0.0: expected frames per second"),
         ({"fps": "30"}, "fps='30': expected a number"),
         ({"out": 3}, "out=3: expected a local folder"),

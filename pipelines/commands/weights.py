@@ -87,9 +87,9 @@ def export_model(
     ],
     out: Annotated[str, typer.Option(help="Path or URI of the ONNX file.")] = "model.onnx",
 ) -> None:
-    """Export a realtime model as ONNX, to run it without this project.
+    """Export a detector or a realtime model as ONNX, to run it without this project.
 
-    The file takes any size that is a multiple of 16. docs/serving.md describes the pre- and postprocessing.
+    docs/detector.md and docs/serving.md describe their inputs and outputs.
     """
     from pipelines.runtime import load_settings
     from tasks.prediction import export_onnx

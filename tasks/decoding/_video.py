@@ -219,12 +219,7 @@ class VideoReader:
                 got = f"{self._name} has no video stream {self._index}"
                 raise FootageError("no_video_stream", f"{got}; expected one of {indices}")
 
-        def rank(stream: Any) -> tuple[bool, bool, int]:
-            codec = stream.codec_context
-            num_pixels = codec.width * codec.height if codec else 0
-            return codec is not None, bool(stream.disposition & flags.default), num_pixels
-
-        stream = max(streams, key=rank)  # the first of equals
+        stream = max(streams, key=playing_rank)  # the first of equals
         if stream.codec_context is None:
             raise FootageError("no_video_stream", f"{self._name} has a codec that ffmpeg does not know")
         self._limits.check_frame_size(stream.codec_context.width, stream.codec_context.height, self._name)
@@ -273,6 +268,13 @@ class VideoReader:
             if on_decoded is not None:
                 on_decoded(number, previous)
             yield DecodedFrame(previous, frame, is_damaged)
+
+
+def playing_rank(stream: Any) -> tuple[bool, bool, int]:
+    """Return a key that is largest for the video stream that players show."""
+    codec = stream.codec_context
+    num_pixels = codec.width * codec.height if codec else 0
+    return codec is not None, bool(stream.disposition & av.stream.Disposition.default), num_pixels
 
 
 def apply_display_matrix(image: NDArray[np.uint8], matrix: tuple[int, ...]) -> NDArray[np.uint8]:

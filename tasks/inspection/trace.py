@@ -18,16 +18,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
 from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, dataset_exists, open_dataset
 from tasks.dataset.rows import read_rows
-from tasks.errors import DatasetError, GwmError, InputError, ModelNotFoundError, StorageError
+from tasks.errors import DatasetError, FootageError, GwmError, InputError, ModelNotFoundError, StorageError
 from tasks.footage import check_source
 from tasks.local_paths import is_hidden
 from tasks.registry import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
+from tasks.segmentation import footage_of
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance, read_chunk
 from tasks.settings import Settings
 from tasks.storage import Location, location
@@ -38,6 +40,7 @@ LinkKind = Literal["mask", "frame", "footage", "model", "run", "dataset", "shard
 
 _FRAME = re.compile(r"(?P<dataset>.+)/(?P<clip>[^/]+)/(?P<frame>\d+)")
 _ID_DIGITS = re.compile(r"[0-9a-f]{8,64}")
+_UNKNOWN_FOLDER = "its folder is known only where the masks were made"
 _EXPECTED = (
     "a mask (a PNG of gwm segment, or the folder of its clip), a model (models:/NAME/3, models:/NAME@alias, runs:/ID "
     "or a folder), or a frame (DATASET/CLIP/INDEX)"
@@ -145,12 +148,23 @@ def _trace_mask(place: Location, provenance: MaskProvenance, settings: Settings)
         dataset[0] = Link(kind="dataset", name=dataset[0].name, facts=known)
     links = (
         Link(kind="mask", name=place.uri, facts=_known(facts)),
-        _footage_link("footage", provenance.source, provenance.source_sha256, {"sha256": provenance.source_sha256}),
+        _footage_link(
+            "footage", _footage_of(place, provenance), provenance.source_sha256, {"sha256": provenance.source_sha256}
+        ),
         _model_link(model.reference, model.weights_sha256, model.experiment, model.provenance),
         _run_link(model.provenance, settings),
         *dataset,
     )
     return Trace(target=place.uri, links=links, clips=clips)
+
+
+def _footage_of(mask: Location, provenance: MaskProvenance) -> str:
+    """Return the recorded footage. If this home does not know its folder, search for it near the result."""
+    if is_hidden(provenance.source) and mask.is_local:
+        for folder in (mask.local_path, *mask.local_path.parents[:2]):
+            with suppress(FootageError, OSError):
+                return footage_of(folder).uri
+    return provenance.source
 
 
 def _trace_model(reference: str, settings: Settings) -> Trace:
@@ -184,7 +198,7 @@ def _trace_frame(snapshot: DatasetSnapshot, clip: StoredClip, frame: int) -> Tra
 
 def _footage_link(kind: LinkKind, source: str, video_id: str, facts: Mapping[str, Any]) -> Link:
     if is_hidden(source):
-        return Link(kind=kind, name=source, facts=facts, problem="its folder is known only where the masks were made")
+        return Link(kind=kind, name=source, facts=facts, problem=_UNKNOWN_FOLDER)
     checked = check_source(source, video_id)
     problem = None if checked.state == "same" else checked.detail
     return Link(kind=kind, name=source, facts={**facts, "state": checked.state}, problem=problem)
@@ -225,6 +239,9 @@ def _dataset_links(provenance: Provenance) -> tuple[list[Link], tuple[TrainedCli
     links: list[Link] = []
     clips: list[TrainedClip] = []
     for pin in (first, *provenance.joint_datasets):
+        if is_hidden(pin.uri):
+            links.append(Link(kind="dataset", name=str(pin), problem=_UNKNOWN_FOLDER))
+            continue
         try:
             snapshot = open_dataset(pin.uri, pin.version)
         except GwmError as error:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import astuple
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 import torch
@@ -92,11 +94,18 @@ def tracks_of(*rows: str, confidence: dict[int, float] | None = None) -> ChunkTr
 
 @pytest.mark.parametrize(
     ("area", "num_visible", "num_frames", "passes"),
-    [(2, 5, 100, True), (1, 5, 100, False), (2, 4, 100, False), (2, 2, 4, True), (2, 1, 4, False)],
+    [(2, 5, 100, True), (1, 5, 100, False), (2, 4, 100, False), (2, 4, 4, False)],
 )
 def test_small_and_short_tracks_are_removed(area: int, num_visible: int, num_frames: int, passes: bool) -> None:
     rows = [("1" * area * (frame < num_visible)).ljust(10, "0") for frame in range(num_frames)]
     assert bool(fresh(min_area_fraction=0.15, min_seconds=0.5).add_chunk(tracks_of(*rows))) is passes
+
+
+@pytest.mark.parametrize(("rows", "passes"), [("1100", True), ("1000", False)])
+def test_half_of_a_chunk_is_enough_by_default_and_where_the_shot_goes_on(rows: str, passes: bool) -> None:
+    tracks = tracks_of(*rows)
+    assert bool(ClipIdentities(TrackFilter(), 25.0).add_chunk(tracks)) is passes
+    assert bool(fresh(min_seconds=60.0).add_chunk(replace(tracks, may_continue=True))) is passes
 
 
 def test_objects_are_numbered_as_they_appear_and_keep_their_ids() -> None:

@@ -39,8 +39,15 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = tmp_path_factory.mktemp("place")
     video = write_video(root / "footage/fox.mp4", 4)
     dataset = ingest_here(root / "footage", str(root / "dataset"))
-    segment_with(root, video, Provenance(training_id="t", step=7, dataset_uri=dataset, dataset_version=0))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("GWM_HOME", str(root / "home"))
+        segment_with(root, video, Provenance(training_id="t", step=7, dataset_uri=dataset, dataset_version=0))
     return root
+
+
+@pytest.fixture(autouse=True)
+def _same_home(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GWM_HOME", str(place / "home"))
 
 
 def segment_with(root: Path, video: Path, provenance: Provenance) -> None:
@@ -84,6 +91,18 @@ def test_a_mask_is_traced_after_it_was_moved_and_by_its_folder(place: Path, sett
     moved.write_bytes(plain)
     with pytest.raises(InputError, match=r"has no provenance.*segment the footage again"):
         trace(str(moved), settings)
+
+
+def test_another_home_gets_no_folder_but_finds_footage_near_the_result(
+    place: Path, settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mask = place / "masks/fox/masks/00001.png"
+    assert str(place).encode() not in mask.read_bytes()
+    monkeypatch.setenv("GWM_HOME", str(tmp_path))
+    assert links(trace(str(mask), settings))["footage"].facts["state"] == "same"
+    (tmp_path / "sent.png").write_bytes(mask.read_bytes())
+    chain = links(trace(str(tmp_path / "sent.png"), settings))
+    assert chain["footage"].problem == chain["dataset"].problem == "its folder is known only where the masks were made"
 
 
 def test_masks_hold_their_provenance_and_are_the_same_bytes_each_time(place: Path, tmp_path: Path) -> None:

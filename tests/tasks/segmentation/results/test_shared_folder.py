@@ -10,6 +10,7 @@ import pytest
 
 from tasks.errors import InputError, NewerReleaseError, StorageError, TransientStorageError
 from tasks.footage import discover
+from tasks.local_paths import restore_path
 from tasks.segmentation import SegmentProgress
 from tasks.segmentation.results._gallery import read_page
 from tasks.segmentation.results._result_folder import RESULT_FILE, ResultFolder
@@ -26,7 +27,7 @@ def shown(out: Path) -> list[str]:
 
 
 def source_of(result: Path) -> str:
-    return str(json.loads((result / RESULT_FILE).read_text())["source"])
+    return restore_path(json.loads((result / RESULT_FILE).read_text())["source"])
 
 
 @pytest.mark.slow
