@@ -18,13 +18,13 @@ from tasks.errors import InputError
 FOREGROUND_COLOUR = (255, 72, 58)
 """Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""
 
-# Chosen by farthest-point sampling in CIELAB, with those that resemble foliage or skin late. The DAVIS palette is too
+# Chosen by farthest-point sampling in CIELAB; those that resemble foliage or skin come late. The DAVIS palette is too
 # dark for overlays, and its colours 1 and 9, or 3 and 11, differ only in brightness.
 _OVERLAY_COLOURS = (
     FOREGROUND_COLOUR, (0, 150, 255), (255, 225, 0), (0, 210, 90), (225, 60, 255),
-    (0, 240, 240), (165, 60, 120), (165, 255, 0), (255, 180, 255), (0, 90, 255),
-    (105, 105, 45), (255, 195, 150), (210, 135, 0), (0, 150, 165), (135, 165, 0),
-    (195, 240, 150), (255, 0, 165), (15, 150, 90), (255, 120, 150), (165, 75, 45),
+    (0, 240, 240), (165, 60, 120), (165, 255, 0), (255, 180, 255), (210, 135, 0),
+    (105, 105, 45), (255, 195, 150), (165, 75, 45), (0, 150, 165), (135, 165, 0),
+    (195, 240, 150), (255, 0, 165), (15, 150, 90), (255, 120, 150), (0, 90, 255),
 )  # fmt: skip
 
 # Okabe and Ito's colour-blind-safe palette (jfly.uni-koeln.de/color, 2008), most distinct pairs first.

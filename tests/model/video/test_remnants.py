@@ -45,4 +45,4 @@ def test_the_predictor_leaves_no_object_of_one_pixel(monkeypatch):
     predictor = VideoPredictor(replace(plain.config, refinement=CrfRefinement(), track_filter=limits), plain.networks)
     for found in predictor.predict(square_clip(2)[0]):
         assert found.confidence
-        assert not (found.ids.any() or found.mask.any() or found.probability.any())
+        assert not any(each.any() for each in (found.ids, found.mask, found.probability))
