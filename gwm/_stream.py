@@ -75,7 +75,6 @@ class Stream:
             InputError: If the frame or the timestamp is invalid. The stream then continues as if it had not got them.
         """
         from gwm._arguments import as_numbers
-        from model.video.field_monitor import UNKNOWN_SCENE
 
         found = self._segmenter.update(frame, as_numbers(timestamp=timestamp).get("timestamp"))
         index = self._segmenter.num_frames - 1
@@ -86,7 +85,7 @@ class Stream:
                 "unreliable; for recordings of such a camera, the default pipeline is the better choice",
                 index,
             )
-        if self._segmenter.is_scene_unknown and not self._has_warned_of_scene:
+        if self._segmenter.scene_warning and not self._has_warned_of_scene:
             self._has_warned_of_scene = True
-            logger.warning("frame %d: %s", index, UNKNOWN_SCENE)
+            logger.warning("frame %d: %s", index, self._segmenter.scene_warning)
         return Prediction(index=index, **found._asdict())

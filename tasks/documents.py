@@ -14,15 +14,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import yaml
 
 from tasks.errors import InputError
 from tasks.text import decode_text
-
-if TYPE_CHECKING:
-    from tasks.storage import Location
 
 MAX_DEPTH = 32
 """Of lists and mappings within each other."""
@@ -38,6 +35,16 @@ _ODD_SPACE = re.compile(r"[^\S\x00-\x7f]|[\u200b\u2060\ufeff]")
 _ADVICE = "expected each key once, so merge the two or delete one"
 
 
+class _StoredFile(Protocol):
+    """A ``Location`` of ``tasks.storage``."""
+
+    @property
+    def uri(self) -> str: ...
+    def exists(self) -> bool: ...
+    def size(self) -> int: ...
+    def read_bytes(self) -> bytes: ...
+
+
 class _Extent(NamedTuple):
     """Of a YAML node, with each alias replaced by what it refers to."""
 
@@ -45,7 +52,7 @@ class _Extent(NamedTuple):
     depth: int
 
 
-def _refusal(problem: str, mark: yaml.Mark) -> yaml.MarkedYAMLError:
+def _refusal(problem: str, mark: Any) -> yaml.MarkedYAMLError:
     return yaml.MarkedYAMLError(problem=problem, problem_mark=mark)
 
 
@@ -66,7 +73,7 @@ class _CheckedLoader(yaml.SafeLoader):
         if self._depth > MAX_DEPTH:
             raise _refusal(_TOO_DEEP, event.start_mark)
         self._depth += 1
-        node = super().compose_node(parent, index)
+        node: Any = super().compose_node(parent, index)
         self._depth -= 1
         if not isinstance(event, yaml.AliasEvent):
             self._extents[node] = self._measure(node)
@@ -134,7 +141,7 @@ def naming_odd_spaces(text: str) -> Iterator[None]:
         raise
 
 
-def read_document(file: Location | Path, max_bytes: int = _MAX_YAML_BYTES) -> str:
+def read_document(file: _StoredFile | Path, max_bytes: int = _MAX_YAML_BYTES) -> str:
     """Return the text of a file. Raises InputError for a larger one, which is not read."""
     name = str(file) if isinstance(file, Path) else file.uri
     if file.exists():
@@ -142,7 +149,7 @@ def read_document(file: Location | Path, max_bytes: int = _MAX_YAML_BYTES) -> st
     return decode_text(file.read_bytes(), name)
 
 
-def read_json(file: Location, max_bytes: int = _MAX_JSON_BYTES) -> Any:
+def read_json(file: _StoredFile, max_bytes: int = _MAX_JSON_BYTES) -> Any:
     """Return the values of a JSON file. Raises like ``read_document`` and ``load_json``."""
     return load_json(read_document(file, max_bytes), file.uri, max_bytes)
 

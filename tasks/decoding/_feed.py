@@ -31,7 +31,7 @@ from tasks.decoding._pacing import ClockOffset, Sampler, Timeline
 from tasks.decoding._packets import LIVE_PROTOCOLS, Packet, PacketFormat, pack
 from tasks.decoding._remux import COPIED_CODECS, TICKS, PacketCopier, PacketEncoder
 from tasks.decoding._tls import untrusted
-from tasks.decoding._video import apply_display_matrix
+from tasks.decoding._video import apply_display_matrix, playing_rank
 from tasks.decoding.colours import RgbConverter, assumed_colours
 from tasks.errors import FootageError
 from tasks.limits import DecodeLimits
@@ -157,10 +157,8 @@ def _require_motion(arrivals: Iterator[tuple[Any, float]]) -> Iterator[tuple[Any
 
 
 def _video_stream(container: Any, index: int | None = None) -> Any:
-    if index is None:
-        stream = container.streams.best("video") or next(iter(container.streams.video), None)
-    else:
-        stream = next((each for each in container.streams.video if each.index == index), None)
+    videos = (each for each in container.streams.video if not each.disposition & av.stream.Disposition.attached_pic)
+    stream = max((each for each in videos if index in (None, each.index)), key=playing_rank, default=None)
     if stream is None or stream.codec_context is None:
         raise FootageError("no_video_stream", "it has no video stream in a known codec")
     return stream

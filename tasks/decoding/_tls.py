@@ -93,7 +93,7 @@ def verified_route(url: str, certificates: str | None) -> Iterator[Route]:
         rest = url.partition(parts.netloc)[2]
         if parts.scheme == "https":
             options["headers"] = f"Host: {host}\r\n"
-        elif parts.scheme == "rtmps" and not login:  # to log in, FFmpeg appends to its own
+        elif parts.scheme == "rtmps":
             options["rtmp_tcurl"] = f"rtmps://{host}{parts.path.rpartition('/')[0] or rest}"
         address = f"{parts.scheme.removesuffix('s')}://{login}{at}127.0.0.1:{tunnel.server_address[1]}{rest}"
         yield Route(address=address, options=options, failures=tunnel.failures)
@@ -139,7 +139,8 @@ class _Tunnel(ThreadingTCPServer):
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         camera = self._handshake(context)
-        if camera.getpeercert(binary_form=True) in map(ssl.PEM_cert_to_DER_cert, _PEM.findall(self._certificates)):
+        named = [ssl.PEM_cert_to_DER_cert(each) for each in _PEM.findall(self._certificates)]
+        if camera.getpeercert(binary_form=True) in named:
             return camera
         camera.close()
         context.check_hostname = True  # also requires a valid chain

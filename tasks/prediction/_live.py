@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from model.masks import paint_regions, upsample_regions
 from model.video import Realtime, Stream, VideoPredictor
 from model.video._internal import Detection, DetectorStream, detector_of
-from model.video.field_monitor import FieldMonitor
+from model.video.field_monitor import UNKNOWN_SCENE, FieldMonitor
 from model.video.foreground import ForegroundDetection
 from model.video.stream import StreamConfig
 from tasks.errors import InputError
@@ -63,6 +63,11 @@ class LiveSegmenter:
         self.num_frames = 0
         self.is_camera_moving = False
         self.is_unreliable = False
+
+    @property
+    def scene_warning(self) -> str | None:
+        """Why the bundled model has segmented the last frame in place of the detector; None if it has not."""
+        return UNKNOWN_SCENE if self.is_scene_unknown else None
 
     def _open_stream(self) -> Stream | DetectorStream:
         pipeline = self._config.pipeline
