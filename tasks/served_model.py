@@ -6,6 +6,7 @@ Registered models name this module, so it must not be moved or renamed.
 from __future__ import annotations
 
 import base64
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -25,7 +26,10 @@ from tasks.decoding.images import decode_image
 from tasks.errors import FootageError, InputError
 from tasks.prediction import build_predictor, preset_of_method
 from tasks.registry import LoadedModel, load_model
+from tasks.registry._internal import read_request
 
+_SERVER_MODULE = "mlflow.pyfunc.scoring_server.app"
+_MAX_CLIP_PIXELS = 256_000_000  # the frames of a clip are in memory together
 _EXPECTED = "a list of image files in Base64, or RGB pixels [n >= 1, H, W, 3] as integers from 0 to 255"
 
 
@@ -94,7 +98,22 @@ class ServedModel:
 def _load_pyfunc(path: str) -> ServedModel:
     """Load the model folder below ``path``. MLflow calls this function by name."""
     folder = next(iter(sorted(Path(path).rglob("model.json"))), Path(path) / "model.json").parent
+    if _SERVER_MODULE in sys.modules:
+        _limit_requests()
     return ServedModel(load_model(str(folder)))
+
+
+def _limit_requests() -> None:
+    """Make the server of ``mlflow models serve`` check what it reads. It has neither a limit nor a hook for one."""
+    from fastapi import Request  # which that server has imported
+
+    async def body(self: Request) -> bytes:
+        try:
+            return await read_request(self.stream(), self.headers.get("content-type", ""))
+        except InputError as error:
+            raise _BadRequestError(str(error)) from None
+
+    Request.body = body  # type: ignore[method-assign]
 
 
 def _files_in(request: object) -> Sequence[str | bytes] | None:
@@ -123,6 +142,11 @@ def _decode_files(files: Sequence[str | bytes], *, needs_one_size: bool) -> Iter
         size = size or image.shape
         if needs_one_size and image.shape != size:
             raise _BadRequestError(f"{name} differs in size from the first: expected the frames of one camera")
+        if needs_one_size and len(files) * image.shape[0] * image.shape[1] > _MAX_CLIP_PIXELS:
+            raise _BadRequestError(
+                f"the request has {len(files)} frames of {image.shape[1]}x{image.shape[0]}: expected at most "
+                f"{_MAX_CLIP_PIXELS} pixels in all; send fewer or smaller frames"
+            )
         yield image
 
 

@@ -22,8 +22,7 @@ from pathlib import Path
 import numpy as np
 
 from tasks.registry._model_files import copy_model, read_experiment
-from tasks.registry._runs import TrackedRun, mlflow_errors
-from tasks.registry._versions import ARTIFACT_NAME
+from tasks.registry._runs import ARTIFACT_NAME, TrackedRun, mlflow_errors
 from tasks.storage import Location
 from tasks.weights import MOTION_MODEL
 

@@ -26,6 +26,7 @@ from pathlib import Path
 
 from tasks.errors import ModelNotFoundError, StorageError
 from tasks.registry._bundled import NO_MODEL, REALTIME, bundled_files, is_bundled, no_model_files
+from tasks.registry._former import lists_gwm, make_safe, requires_pypi_gwm
 from tasks.registry._model_files import (
     DESCRIPTION_FILE,
     DamagedModelError,
@@ -36,7 +37,7 @@ from tasks.registry._model_files import (
     verify_model,
 )
 from tasks.registry._pyfunc import log_model
-from tasks.registry._runs import find_or_create_run, mlflow_client, mlflow_errors, open_run
+from tasks.registry._runs import find_or_create_run, mlflow_client, mlflow_errors
 from tasks.registry._versions import (
     ARTIFACT_NAME,
     CHAMPION,
@@ -49,9 +50,6 @@ from tasks.registry._versions import (
     find_alias,
     find_version,
     list_models,
-    lists_gwm,
-    requires_pypi_gwm,
-    warn_if_unsafe,
 )
 from tasks.settings import Settings
 from tasks.storage import location
@@ -84,7 +82,7 @@ def register_logged(settings: Settings, *, name: str, logged_model: str) -> Regi
     client = mlflow_client(settings)
     with mlflow_errors(f"register {name}"):
         source = f"{client.get_run(run_id).info.artifact_uri}/{artifact}"
-        _repair(run_id, source, settings)  # an earlier release may have logged it
+        make_safe(run_id, source, settings)  # an earlier release may have logged it
         if not versions and not client.search_registered_models(f"name='{name}'"):
             client.create_registered_model(name)
         return as_registered(client.create_model_version(name, source, run_id))
@@ -110,15 +108,7 @@ def register_no_model(settings: Settings, *, name: str, realtime: bool = False) 
 def repair_models(settings: Settings) -> list[RegisteredModel]:
     """Repackage, in place, the versions that require ``gwm`` from PyPI, and return them; weights do not change."""
     unsafe = [model for model in list_models(settings) if requires_pypi_gwm(model.artifact_uri, settings)]
-    return [model for model in unsafe if model.run_id and _repair(model.run_id, model.artifact_uri, settings)]
-
-
-def _repair(run_id: str, uri: str, settings: Settings) -> bool:
-    """Log a run's model again if it requires ``gwm``; return whether the model at ``uri`` is safe now."""
-    if not requires_pypi_gwm(uri, settings):
-        return True
-    log_model(open_run(settings, run_id), location(_download(uri, f"runs:/{run_id}", settings)))
-    return not requires_pypi_gwm(uri, settings)
+    return [model for model in unsafe if model.run_id and make_safe(model.run_id, model.artifact_uri, settings)]
 
 
 def absolute_reference(reference: str) -> str:
@@ -147,7 +137,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
                 root = mlflow_client(settings).get_run(run["run"]).info.artifact_uri
         except StorageError as error:
             raise ModelNotFoundError(f"no model at {reference}: {error}") from error
-        return _fetch_from_mlflow(f"{root}/{_artifact_of(run)}", reference, settings)
+        return _fetch_from_mlflow(run["run"], f"{root}/{_artifact_of(run)}", reference, settings)
     place = model_location(reference)
     for folder in (place, place / ARTIFACT_NAME, place / "data" / "package"):  # the last is MLflow's layout
         if is_model(folder) and folder.is_local:
@@ -173,7 +163,7 @@ def find_damage(reference: str, settings: Settings) -> str | None:
 
 def _fetch_version(version: RegisteredModel, settings: Settings) -> Path:
     try:
-        return _fetch_from_mlflow(version.artifact_uri, version.reference, settings)
+        return _fetch_from_mlflow(version.run_id, version.artifact_uri, version.reference, settings)
     except ForeignModelError:
         raise
     except DamagedModelError as error:
@@ -196,11 +186,11 @@ def _write_files(files: Mapping[str, bytes], folder: Path) -> None:
         (folder / name).write_bytes(content)
 
 
-def _fetch_from_mlflow(uri: str, reference: str, settings: Settings) -> Path:
+def _fetch_from_mlflow(run_id: str | None, uri: str, reference: str, settings: Settings) -> Path:
     folder = _download(uri, reference, settings)
     copy = folder.parents[1] / "requirements.txt"
-    if not copy.is_file() or lists_gwm(copy):  # a safe model stays safe, so MLflow need not be imported to ask
-        warn_if_unsafe(reference, uri, settings)
+    if run_id and copy.is_file() and lists_gwm(copy) and make_safe(run_id, uri, settings):
+        copy.unlink(missing_ok=True)  # so that the next call need not import MLflow to ask
     return folder
 
 

@@ -9,6 +9,7 @@ Every request first checks that the server is reachable, because MLflow's own cl
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import logging
@@ -32,6 +33,9 @@ from tasks.settings import Settings, bypass_proxy_for_loopback
 
 TRAINING_ID_TAG = "gwm.training_id"
 
+ARTIFACT_NAME = "model"
+"""Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
+
 # selects the view in MLflow's UI
 _KIND_TAG = "mlflow.experimentKind"
 _TRAINING_KIND = "custom_model_development"
@@ -39,6 +43,7 @@ _TRAINING_KIND = "custom_model_development"
 _BATCH_LIMIT = 1000  # metrics in a request (MLflow REST API, log-batch)
 _PARAMS_LIMIT = 100  # params in a request (the same page)
 _CONNECT_SECONDS = 5.0
+_DISK_FULL = ("database or disk is full", os.strerror(errno.ENOSPC))  # of SQLite, and of files
 _NOISY_LOGGERS = ("alembic", "mlflow.store", "mlflow.tracking", "mlflow.models", "mlflow.pyfunc")
 
 RunStatus = Literal["RUNNING", "FINISHED", "FAILED", "KILLED"]
@@ -330,6 +335,7 @@ def silence_mlflow() -> None:
 
     for name in _NOISY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
+    logging.getLogger("mlflow.store.db.utils").setLevel(logging.CRITICAL)  # logs a traceback of what it then raises
     logging.getLogger("mlflow.utils.environment").setLevel(logging.ERROR)  # warns where uv installs without pip
     os.environ.setdefault("MLFLOW_ENABLE_ARTIFACTS_PROGRESS_BAR", "false")  # its bars would break ours
 
@@ -375,6 +381,8 @@ def mlflow_errors(action: str) -> Iterator[None]:
         yield
     except (MlflowException, OSError) as error:
         first_line = (str(error).splitlines() or [type(error).__name__])[0]
+        if any(text in str(error) for text in _DISK_FULL):
+            raise StorageError(f"MLflow could not {action}: the disk is full; free some space") from error
         raise StorageError(
             f"MLflow could not {action}: {first_line}; is GWM_MLFLOW_TRACKING_URI right, and the server up?"
         ) from error

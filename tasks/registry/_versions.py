@@ -2,26 +2,18 @@
 
 from __future__ import annotations
 
-import logging
 import re
-import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache
-from pathlib import Path
 from typing import Any
 
-from tasks.errors import ModelNotFoundError, StorageError
+from tasks.errors import ModelNotFoundError
+from tasks.registry._former import make_safe, repair_store_once
 from tasks.registry._moved_home import follow_moved_home
 from tasks.registry._quick_lookup import quick_version
+from tasks.registry._runs import ARTIFACT_NAME as ARTIFACT_NAME
 from tasks.registry._runs import mlflow_client, mlflow_errors, open_run
 from tasks.settings import Settings
-
-logger = logging.getLogger(__name__)
-
-ARTIFACT_NAME = "model"
-"""Artifact path of the pyfunc folder in a run: ``runs:/<id>/model``."""
 
 RIVAL = "detector"
 """The part of a default training's run that has its second model: ``runs:/<id>/detector/model``."""
@@ -61,35 +53,22 @@ def camera_model_name(name: str) -> str:
     return f"{name}-cameras"
 
 
-def requires_pypi_gwm(uri: str, settings: Settings) -> bool:
-    """Return whether a logged model lists ``gwm`` in its requirements, as those of releases up to 0.2.0 do."""
-    import mlflow.artifacts  # local: see mlflow_client in _runs.py
-
-    with suppress(StorageError), mlflow_errors(f"read {uri}"), tempfile.TemporaryDirectory() as folder:
-        file = mlflow.artifacts.download_artifacts(
-            f"{uri}/requirements.txt", dst_path=folder, tracking_uri=settings.tracking_uri
-        )
-        return lists_gwm(Path(file))
-    return False
-
-
-def lists_gwm(requirements: Path) -> bool:
-    return re.search(r"^gwm(==|$)", requirements.read_text(), re.MULTILINE) is not None
-
-
 def warn_if_unsafe(reference: str, uri: str, settings: Settings) -> None:
-    """Warn, once per process and model, if serving the model at ``uri`` would install ``gwm`` from PyPI."""
-    if requires_pypi_gwm(uri, settings):
-        _warn_once(reference, uri)
+    """Repair a version if serving it would install ``gwm`` from PyPI, and warn if that fails."""
+    if run_id := find_version(reference, settings).run_id:
+        make_safe(run_id, uri, settings)
 
 
-@cache
-def _warn_once(reference: str, uri: str) -> None:
-    logger.warning(
-        "%s was logged by an earlier release and lists `gwm` in its requirements. On PyPI that is an unrelated "
-        "package, which `mlflow models serve` would install: run `gwm repair-models` first",
-        reference,
-    )
+def _open_store(settings: Settings) -> None:
+    """Bring a store up to date that was moved, or that an earlier release has written."""
+
+    def models() -> list[tuple[str, str]]:
+        client = mlflow_client(settings)
+        with mlflow_errors("list models"):
+            return [(each.run_id, each.source) for each in _every(client.search_model_versions, None) if each.run_id]
+
+    follow_moved_home(settings)
+    repair_store_once(settings, models)
 
 
 def set_alias(settings: Settings, *, name: str, alias: str, version: int) -> None:
@@ -113,6 +92,7 @@ def find_alias(settings: Settings, *, name: str, alias: str) -> RegisteredModel 
 
 def list_models(settings: Settings, *, name: str | None = None) -> tuple[RegisteredModel, ...]:
     """Return all registered versions, of one model or of all, by name and version."""
+    _open_store(settings)
     client = mlflow_client(settings)
     found = []
     with mlflow_errors("list models"):
@@ -129,7 +109,7 @@ def find_version(reference: str, settings: Settings) -> RegisteredModel:
 
     Raises ModelNotFoundError, which lists the existing models.
     """
-    follow_moved_home(settings)
+    _open_store(settings)
     if fields := quick_version(reference, settings.tracking_uri):
         return RegisteredModel(**fields)
     name = re.split("[/@]", reference.removeprefix("models:/"))[0]

@@ -19,12 +19,11 @@ from model.methods import StudentConfig, build_method
 from model.methods._internal import DetectorConfig
 from tasks._presets import Override
 from tasks.compute import select_device
-from tasks.errors import ConfigError, StorageError
+from tasks.errors import ConfigError, ModelNotFoundError, StorageError
 from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import (
     PendingPoints,
     absolute_reference,
-    is_model,
     load_model,
     log_model,
     open_run,
@@ -33,9 +32,9 @@ from tasks.registry import (
     read_experiment,
     resolve_model,
 )
-from tasks.registry._internal import RIVAL, find_damage, register_logged
+from tasks.registry._internal import RIVAL, find_damage, register_logged, verify_model
 from tasks.settings import Settings
-from tasks.storage import location, prove_writable
+from tasks.storage import Location, location, prove_writable
 from tasks.training.data import pinned_teacher, require_flow
 from tasks.training.driver._run import TrainingRun, generated_id, pin_datasets
 from tasks.training.loop import ProgressCallback, WorkerContext, find_roles, training_loop
@@ -56,7 +55,7 @@ from tasks.training.state import (
     send_pictures,
     with_mlflow_run,
 )
-from tasks.training.state._internal import TakenOverError
+from tasks.training.state._internal import TakenOverError, discard_damaged_checkpoints
 from tasks.weights import fetch_weights
 
 _TRAINING_ID = re.compile(r"^[A-Za-z0-9][A-Za-z0-9_.\-]{0,127}$")
@@ -206,7 +205,7 @@ def _train_stage(
     name = run.root.name
     experiment = run.agree(wanted).experiment
     finished = run.read("result")
-    if finished is not None:
+    if finished is not None and _is_whole(run.model):
         result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})
         if result.run_id and result.logged_model and find_damage(result.logged_model, settings):
             record = open_run(settings, result.run_id)
@@ -236,6 +235,12 @@ def _train_stage(
     return replace(result, unsent=reported) if isinstance(reported, str) else reported
 
 
+def _is_whole(model: Location) -> bool:
+    with suppress(ModelNotFoundError):  # which includes a damaged one
+        return bool(verify_model(model))
+    return False
+
+
 def with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
     """Fetch the pretrained weights that the method needs, and return the experiment with their hashes filled in."""
     method = experiment.method.pinned(lambda name: fetch_weights(name, cache=settings.weights_path).sha256)
@@ -263,6 +268,7 @@ def _overall_progress(on_progress: ProgressCallback | None, done: int, num_steps
 def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingResult:
     """Train to the end and publish the model in the run's folder."""
     job.run.claim(job.attempt)
+    discard_damaged_checkpoints(job.run.checkpoints)
     before = latest_checkpoint(job.run.checkpoints)
     num_steps = job.experiment.optimisation.num_steps
     if before is None or before.step < num_steps:
@@ -323,7 +329,7 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
 
 def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
     """Make the last checkpoint the run's model and add the roles of its segments, unless an earlier attempt did."""
-    if not is_model(job.run.model):
+    if not _is_whole(job.run.model):
         device = select_device(job.settings)
         method = load_model(last.folder, device=device).method
         if method.foreground:

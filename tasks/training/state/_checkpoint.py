@@ -17,6 +17,7 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import logging
 import pickle
 import re
 from collections.abc import Mapping
@@ -28,15 +29,26 @@ import torch
 
 from model.methods import Method
 from model.weights import fit_state_dict
-from tasks.errors import StorageError
+from tasks.errors import StorageError, WeightsError
 from tasks.experiment import ExperimentConfig
-from tasks.registry import WEIGHTS_FILE, Provenance, pack_model, pack_weights, unpack_weights
+from tasks.registry import (
+    WEIGHTS_FILE,
+    Provenance,
+    is_model,
+    pack_model,
+    pack_weights,
+    read_description,
+    unpack_weights,
+)
 from tasks.release import stamped, unstamped
-from tasks.storage import Location
+from tasks.storage import Location, hash_bytes
+
+logger = logging.getLogger(__name__)
 
 OPTIMISER_FILE = "optimiser.pt"
 TEACHER_FILE = "teacher.safetensors"
 MANIFEST_FILE = "checkpoint.json"
+_MANIFEST_ERRORS = (json.JSONDecodeError, UnicodeDecodeError, KeyError, AttributeError)
 _STEP_FOLDER = re.compile(r"^step-(\d{6,})$")
 
 
@@ -105,8 +117,23 @@ def list_checkpoint_steps(checkpoints: Location) -> list[int]:
 
 def latest_checkpoint(checkpoints: Location) -> Checkpoint | None:
     """Return the newest complete checkpoint, None when there is none."""
-    steps = list_checkpoint_steps(checkpoints)
-    return read_checkpoint(checkpoints, steps[-1]) if steps else None
+    for step in reversed(list_checkpoint_steps(checkpoints)):
+        with suppress(*_MANIFEST_ERRORS):
+            return read_checkpoint(checkpoints, step)
+    return None
+
+
+def discard_damaged_checkpoints(checkpoints: Location) -> None:
+    """Delete the newest checkpoints up to the first whole one, from which the training then continues."""
+    for step in reversed(list_checkpoint_steps(checkpoints)):
+        with suppress(*_MANIFEST_ERRORS, WeightsError):
+            checkpoint = read_checkpoint(checkpoints, step)
+            files = [checkpoint.folder / name for name in checkpoint.sha256]
+            is_whole = all(it.exists() and hash_bytes(it.read_bytes()) == checkpoint.sha256[it.name] for it in files)
+            if is_whole and is_model(checkpoint.folder) and read_description(checkpoint.folder):
+                return
+        logger.warning("the checkpoint %s is damaged, so its steps are repeated", step_folder(checkpoints, step).uri)
+        delete_checkpoint(checkpoints, step)
 
 
 def read_checkpoint(checkpoints: Location, step: int) -> Checkpoint:
@@ -147,6 +174,6 @@ def _verified(checkpoint: Checkpoint, name: str) -> bytes:
     if digest != checkpoint.sha256[name]:
         raise StorageError(
             f"{(checkpoint.folder / name).uri} has SHA-256 {digest}, expected {checkpoint.sha256[name]}: the file was "
-            "altered; delete this checkpoint's folder to continue from the one before"
+            "altered; run the same command to continue from the checkpoint before"
         )
     return content

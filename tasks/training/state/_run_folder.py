@@ -150,10 +150,14 @@ class RunFolder:
         file = self.root / f"{name}.json"
         if not file.exists():
             return None
-        content = json.loads(file.read_bytes())
-        if not isinstance(content, dict):
-            raise StorageError(f"{file.uri} is damaged: expected a JSON object; delete it and run again")
-        return content
+        with suppress(json.JSONDecodeError, UnicodeDecodeError, RecursionError):
+            if isinstance(content := json.loads(file.read_bytes()), dict):
+                return content
+        if name == "training":
+            raise TrainingError(
+                f"{file.uri} is damaged: expected a JSON object; delete the folder {self.root.uri} to train anew"
+            )
+        return None  # the other records are written again
 
     def write(self, name: str, content: dict[str, Any]) -> None:
         """Write ``<name>.json`` atomically."""

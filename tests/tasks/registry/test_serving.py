@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import io
 import json
@@ -34,12 +35,14 @@ from tasks.errors import InputError
 from tasks.registry import (
     RegisteredModel,
     find_or_create_run,
+    list_models,
     load_model,
     log_model,
     register_model,
     repair_models,
     resolve_model,
 )
+from tasks.registry._internal import read_request
 from tasks.registry._pyfunc import REQUIREMENTS
 from tasks.registry._runs import mlflow_client
 from tasks.served_model import ServedModel
@@ -48,7 +51,7 @@ from tasks.storage import location
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.tasks.support.tiny_models import saved_model
-from tests.tasks.support.training_data import frame_of, write_dataset
+from tests.tasks.support.training_data import frame_of, local_settings, write_dataset
 
 NOT_FOR_SERVING = {
     *("onnx", "psycopg2-binary"),
@@ -111,17 +114,16 @@ def log_as_earlier_release(settings: Settings, name: str, folder: Path) -> str:
 
 
 @pytest.mark.slow
-def test_models_of_earlier_releases_warn_and_can_be_repaired(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    settings = Settings()
+def test_models_of_earlier_releases_are_repaired_when_their_store_is_opened(tmp_path: Path) -> None:
+    settings = local_settings(tmp_path / "home")
     client = mlflow_client(settings)
     run = log_as_earlier_release(settings, "old", tmp_path)
     client.create_registered_model("old")
     uri = client.create_model_version("old", f"{client.get_run(run).info.artifact_uri}/model", run).source
     before = mlflow.pyfunc.load_model(uri).predict(IMAGES)
-    for _ in range(2):
-        resolve_model("models:/old/1", settings)
-    assert caplog.text.count("run `gwm repair-models`") == 1
-    (repaired,) = repair_models(settings)
+    assert list_models(settings, name="another") == ()
+    assert "gwm" not in (location(uri).local_path / "requirements.txt").read_text()
+    (repaired,) = list_models(settings)
     assert repair_models(settings) == []
     assert not [file for file in folder_of(repaired).glob("*.*") if "gwm==" in file.read_text()]
     np.testing.assert_equal(mlflow.pyfunc.load_model(uri).predict(IMAGES), before)
@@ -190,9 +192,41 @@ def test_mlflow_serves_the_documented_request_without_our_package(
                 urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"}))
             with refusal.value as reply:
                 assert json.load(reply)["message"].startswith("image 2 of the request is no intact image file: ")
+            for body, message in ((b"[" * 100_000, "nested 100000 deep"), (b"0" * 100_000_000, "100000000 bytes")):
+                with pytest.raises(urllib.error.HTTPError, match="400") as refusal:
+                    urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"}))
+                with refusal.value as reply:
+                    assert message in json.load(reply)["message"]
         finally:
             for process in (*server.children(recursive=True), server):
                 process.kill()
+
+
+def read(body, content_type="application/json"):
+    async def chunks():
+        yield body
+
+    return asyncio.run(read_request(chunks(), content_type))
+
+
+@pytest.mark.parametrize(
+    ("make", "message"),
+    [
+        (lambda: b'{"inputs": [' + b"[]," * 5_000_000, "10000002 values"),
+        (lambda: json.dumps({"inputs": ["a" * 1_000_000, *"b" * 1000]}).encode(), "the longest of 1000002 characters"),
+        (lambda: b'{"a":' * 50, "nested 50 deep"),
+        (lambda: b'""' * 500_000, "more than 450000 strings"),
+    ],
+)
+def test_a_request_that_would_take_gigabytes_is_not_parsed(make, message):
+    with pytest.raises(InputError, match=message):
+        read(make())
+
+
+def test_a_1080p_image_is_a_valid_request_as_pixels_and_as_a_large_file():
+    pixels = b'{"instances": [[' + b",".join([b"[" + b", ".join([b"[255, 255, 255]"] * 1920) + b"]"] * 1080) + b"]]}"
+    for body in (pixels, json.dumps({"inputs": ["[" * 40_000_000]}).encode()):
+        assert read(body) == body
 
 
 def test_a_served_image_passes_through_the_network_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

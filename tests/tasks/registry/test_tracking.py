@@ -6,6 +6,8 @@ import socket
 from pathlib import Path
 
 import pytest
+from sqlalchemy import event
+from sqlalchemy.engine import Engine
 
 from tasks.errors import ConfigError, StorageError
 from tasks.registry._runs import (
@@ -103,3 +105,20 @@ def test_a_dead_server_and_a_missing_folder_are_errors_at_once(tmp_path: Path) -
         settings = local_settings(tmp_path).model_copy(update={"mlflow_tracking_uri": uri})
         with pytest.raises(StorageError, match=complaint):
             find_or_create_run(settings, "lost", tags={}, params={})
+
+
+@pytest.mark.slow
+def test_a_full_disk_is_one_line(settings: Settings, caplog: pytest.LogCaptureFixture) -> None:
+    def stop_growing(connection, cursor, *_) -> None:
+        cursor.execute("PRAGMA max_page_count = 1")
+
+    run = find_or_create_run(local_settings(settings.home_path / "full"), "full", tags={}, params={})
+    logging.getLogger("mlflow").addHandler(caplog.handler)
+    event.listen(Engine, "before_cursor_execute", stop_growing)
+    try:
+        with pytest.raises(StorageError, match=r"^MLflow could not set tags: the disk is full; free some space$"):
+            run.set_tags({f"tag{number}": "x" * 4000 for number in range(200)})
+    finally:
+        event.remove(Engine, "before_cursor_execute", stop_growing)
+        logging.getLogger("mlflow").removeHandler(caplog.handler)
+    assert "SQLAlchemy" not in caplog.text

@@ -255,6 +255,18 @@ def test_diverged_training_ends_with_its_cause(dataset: str, settings: Settings)
         train(base.model_copy(update={"optimisation": wild}), dataset, None, settings, training_id="wild")
 
 
+@pytest.mark.slow
+def test_the_same_call_repairs_damaged_files_of_its_run(dataset: str, settings: Settings, unbroken: object) -> None:
+    train(EXPERIMENT, dataset, None, settings, training_id="damaged")
+    run = run_of(settings, "damaged")
+    last = run.checkpoints.list_folders()[-1]
+    for file in (last / "optimiser.pt", run.model / "model.safetensors", run.root / "result.json"):
+        file.write_bytes(file.read_bytes()[:50])
+    again = train(EXPERIMENT, dataset, None, settings, training_id="damaged")
+    assert 0 < again.resumed_from_step < again.num_steps
+    assert weights(run) == weights(run_of(settings, "unbroken"))
+
+
 def test_a_newer_attempt_stops_the_older(dataset: str, settings: Settings) -> None:
     def take_over(progress: TrainingProgress) -> None:
         run_of(settings, "twice").claim("somebody else")
