@@ -16,7 +16,7 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Any, BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
@@ -159,15 +159,16 @@ def probe(item: FootageItem, limits: DecodeLimits | None = None) -> VideoInfo:
     )
 
 
-def further_streams(item: FootageItem, limits: DecodeLimits) -> tuple[int, ...]:
+def further_streams(item: FootageItem, limits: DecodeLimits, opened: BinaryIO | None = None) -> tuple[int, ...]:
     """Return the indices of a file's video streams besides the one that players show, without cover art or thumbnails.
 
+    ``opened`` is the file, if the caller has it open and seekable; it gets closed.
     Raises FootageError only if the file cannot be read. Decoding reports what is wrong with its content.
     """
     if item.kind != "video" or stream_of(item.uri) is not None:
         return ()
     try:
-        with _video_session(item, limits, do="streams") as session:
+        with _video_session(item, limits, opened, do="streams") as session:
             try:
                 return tuple(map(int, session.answer()["streams"]))
             except (KeyError, TypeError, ValueError) as error:
@@ -186,11 +187,13 @@ def _header(session: DecodeSession) -> VideoInfo:
 
 
 @contextmanager
-def _video_session(item: FootageItem, limits: DecodeLimits, **job: object) -> Iterator[DecodeSession]:
+def _video_session(
+    item: FootageItem, limits: DecodeLimits, opened: BinaryIO | None = None, /, **job: object
+) -> Iterator[DecodeSession]:
     name = base_name(item.uri)
     job |= {"stream": stream_of(item.uri), "stated_rate": limits.frame_rate if limits.replaces_times else None}
     with (
-        seekable(open_footage(item.uri, item.within), limits, name) as file,
+        seekable(opened or open_footage(item.uri, item.within), limits, name) as file,
         DecodeSession({**job, "name": name}, limits, file) as session,
     ):
         yield session

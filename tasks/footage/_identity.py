@@ -21,8 +21,10 @@ from fsspec.implementations.local import LocalFileSystem
 from tasks.errors import FootageError, InputError, TransientStorageError
 from tasks.footage._discovery import discover
 from tasks.footage._files import base_name, check_size, child_uri, is_web, list_images, open_footage, unreadable
+from tasks.footage._frames import further_streams
 from tasks.footage._parts import stream_of, whole_uri
 from tasks.footage._search import FootageItem
+from tasks.footage._seekable import can_seek
 from tasks.limits import DecodeLimits
 from tasks.settings import Settings
 from tasks.storage import fsspec_view, read_digest
@@ -30,10 +32,11 @@ from tasks.storage import fsspec_view, read_digest
 
 @dataclass(frozen=True, kw_only=True)
 class Content:
-    """The id of footage, and its size."""
+    """The id of footage, its size, and its ``further_streams`` if they were asked for."""
 
     video_id: str
     num_bytes: int
+    streams: tuple[int, ...] = ()
 
 
 def hash_frames(files: Iterable[tuple[str, BinaryIO | io.IOBase]]) -> Content:
@@ -56,7 +59,7 @@ def stream_id(file_id: str, index: int) -> str:
     return hashlib.sha256(f"{file_id} stream {index}".encode()).hexdigest()
 
 
-def read_content(item: FootageItem, limits: DecodeLimits | None = None) -> Content:
+def read_content(item: FootageItem, limits: DecodeLimits | None = None, *, lists_streams: bool = False) -> Content:
     """Read the footage once and return its id.
 
     The id of a video is what ``sha256sum`` prints. That of a folder is ``hash_frames`` over its frames and annotations,
@@ -64,14 +67,14 @@ def read_content(item: FootageItem, limits: DecodeLimits | None = None) -> Conte
     and before reading a file that is larger than ``limits`` allow, by default those of the settings.
     """
     try:
-        return _content(item, limits or Settings().decode)
+        return _content(item, limits or Settings().decode, lists_streams)
     except FootageError:
         raise
     except Exception as error:  # a disk or a server failed in the middle
         raise unreadable(item.uri, error) from error
 
 
-def _content(item: FootageItem, limits: DecodeLimits) -> Content:
+def _content(item: FootageItem, limits: DecodeLimits, lists_streams: bool) -> Content:
     if item.kind == "frames":
         return hash_frames(_opened(files_of(item), item.within, limits))
     name = base_name(item.uri)
@@ -79,8 +82,11 @@ def _content(item: FootageItem, limits: DecodeLimits) -> Content:
     with open_footage(item.uri, item.within) as stream:
         check_size(stream, name, limits, is_image=is_image)
         digest, num_bytes = read_digest(stream, partial(limits.check_bytes, name=name, is_image=is_image))
+        # a remote file that is still open has its last block in memory, which for a short video is all of it
+        streams = further_streams(item, limits, stream if can_seek(stream) else None) if lists_streams else ()
     index = stream_of(item.uri)
-    return Content(video_id=digest.hex() if index is None else stream_id(digest.hex(), index), num_bytes=num_bytes)
+    found = digest.hex() if index is None else stream_id(digest.hex(), index)
+    return Content(video_id=found, num_bytes=num_bytes, streams=streams)
 
 
 def files_of(item: FootageItem) -> list[tuple[str, str]]:

@@ -20,7 +20,7 @@ def seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[Bina
     """Yield the stream itself, or a temporary copy if its server does not support range requests."""
     with stream:
         check_size(stream, name, limits)
-        if _can_seek(stream):
+        if can_seek(stream):
             yield stream
             return
         with tempfile.TemporaryFile() as copy:
@@ -29,7 +29,7 @@ def seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[Bina
             yield copy
 
 
-def _can_seek(stream: BinaryIO) -> bool:
+def can_seek(stream: BinaryIO) -> bool:
     """Test by seeking: fsspec's HTTP streams claim to be seekable and then raise ValueError."""
     try:
         stream.seek(0, os.SEEK_END)

@@ -68,17 +68,14 @@ def hash_footage(footage: Unread, limits: DecodeLimits) -> Hashed | Rejection:
     """Hash footage, unless its hash is known, and list its streams."""
     item = item_of(footage)
     try:
-        video = footage if isinstance(footage, WantedVideo) else _hashed(item, limits)
-        streams = further_streams(item, limits)
+        if isinstance(footage, WantedVideo):
+            return Hashed(footage, further_streams(item, limits))
+        stamp = stamp_of(item)
+        content = read_content(item, limits, lists_streams=True)
     except FootageError as error:
         return Rejection(source=item.uri, stage="hash", reason=error.reason, detail=error.detail)
-    return Hashed(video, streams, is_stable=video.stamp == stamp_of(item, fresh=True))
-
-
-def _hashed(item: FootageItem, limits: DecodeLimits) -> WantedVideo:
-    stamp = stamp_of(item)
-    content = read_content(item, limits)
-    return WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
+    video = WantedVideo(item=item, video_id=content.video_id, num_bytes=content.num_bytes, stamp=stamp)
+    return Hashed(video, content.streams, is_stable=stamp == stamp_of(item, fresh=True))
 
 
 class HashCache:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import astuple
-
-from dataclasses import replace
+from dataclasses import astuple, replace
 
 import numpy as np
 import pytest

@@ -71,7 +71,9 @@ def test_local_files_and_archives_are_hashed_once_for_each_change(
 
     read = []
     dataset = tmp_path / "dataset"
-    monkeypatch.setattr("tasks.ingest._hashes.read_content", lambda item: read.append(item) or read_content(item))
+    monkeypatch.setattr(
+        "tasks.ingest._hashes.read_content", lambda item, *_, **__: read.append(item) or read_content(item)
+    )
     assert (num_hashed(footage, read_only=True), dataset.exists()) == (4, False)
     member = f"zip://a.mp4::{shutil.make_archive(str(tmp_path / 'all'), 'zip', footage)}"
     assert [num_hashed(source) for source in (footage, member, footage, member)] == [4, 1, 0, 0]
