@@ -1,4 +1,5 @@
 # The flows as deployments on one process work pool. `gwm up` starts the servers and deploys them. To do it by hand:
+#   export PREFECT_API_URL=... PREFECT_API_AUTH_STRING=...         your server, and its password
 #   export GWM_FOOTAGE=/data/footage GWM_DATASET=/data/dataset     the watched folder, and the dataset it goes into
 #   export GWM_MASKS=/data/masks                                   where scheduled runs write masks
 #   export GWM_EXPERIMENT=auto                                     the preset for training and retraining

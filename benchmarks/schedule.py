@@ -17,7 +17,7 @@ from prefect.client.schemas.responses import DeploymentResponse
 from prefect.client.schemas.schedules import CronSchedule
 
 from benchmarks.scoreboard.cache import ROOT
-from pipelines.runtime import servers
+from pipelines.runtime import password_file, servers
 from tasks.settings import Settings
 
 INGEST = "ingest-footage"
@@ -43,7 +43,8 @@ class Installation:
         with ExitStack() as stack:
             stack.callback(servers.down, self._settings)
             api, _ = servers.up(self._settings, project_root=ROOT, **self._ports)
-            self._client = stack.enter_context(SyncPrefectClient(api))
+            password = password_file(self._settings).read_text()
+            self._client = stack.enter_context(SyncPrefectClient(api, auth_string=password))
             self._stack = stack.pop_all()
         return self
 

@@ -239,9 +239,7 @@ def loop(folder: Path, options: argparse.Namespace) -> None:
     tiny = ["optimisation.num_steps=4", "method.labelled_frames=80", "method.teacher=no-features-quick"]
     with ExitStack() as stack:
         stack.callback(subprocess.run, [*_GWM, "down"], check=False)
-        subprocess.run(
-            [*_GWM, "up", f"--prefect-port={(port := free_port())}", f"--mlflow-port={free_port()}"], check=True
-        )
+        subprocess.run([*_GWM, "up", f"--prefect-port={free_port()}", f"--mlflow-port={free_port()}"], check=True)
         server = stack.enter_context(RtspServer(folder))
         stack.enter_context(server.camera("public", video))
         cameras = _cameras_file(folder, {"road": {"source": server.url("public"), "fps": 4, "max_pixels": 24000}})
@@ -262,7 +260,7 @@ def loop(folder: Path, options: argparse.Namespace) -> None:
             "-p",
             f"overrides={json.dumps(tiny)}",
         ]
-        subprocess.run(run, env=os.environ | {"PREFECT_API_URL": f"http://127.0.0.1:{port}/api"}, check=True)
+        subprocess.run(["bash", "-c", 'source "$GWM_HOME/servers.env" && exec "$@"', "bash", *run], check=True)
         time.sleep(20)
         print("after the retraining:", watcher.cameras()[0])
 

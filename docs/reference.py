@@ -23,7 +23,7 @@ OTHER_VARIABLES = {
     "Other variables": {
         "GWM_SECRET_URIS": "Complete URIs, separated by spaces, for footage and weights that records name without "
         "their [secrets](object-storage.md#secrets-in-uris).",
-        "GWM_RAY_TOKEN_FILE": "File with Ray's token, which `infra/compose.yaml` gives to its containers.",
+        "GWM_PASSWORD": "Password of all servers of `infra/compose.yaml`, which reads it from `infra/.env`.",
         "GWM_BUILD_VERSION": "Set by gwm to give Ray workers the driver's version. Do not set it.",
     },
 }

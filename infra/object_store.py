@@ -15,6 +15,7 @@ import contextlib
 import json
 import os
 import secrets
+import shlex
 import signal
 import sys
 import warnings
@@ -27,6 +28,8 @@ HOST = "127.0.0.1"
 KINDS = ("account", "container", "object", "proxy")
 ACCESS_KEY = "gwm:gwm"
 """The S3 access key, which for Swift is a user name of the form account:user."""
+
+_SECRET_HEADER = "X-Store-Secret"
 
 # Long timeouts: on a busy machine responses are slow, and Swift avoids a server for a minute after a timeout.
 _TIMEOUTS = "conn_timeout = 20\nnode_timeout = 60\ncontainer_update_timeout = 60\n"
@@ -84,15 +87,17 @@ def serve(folder: Path, host: str, port: int) -> None:
     hubs.use_hub(get_hub())
     monkey_patch()
     disable_fallocate()
+    _send_secret_to_backends(secret)
     sockets = {kind: _listen(host, port) if kind == "proxy" else _listen(HOST, 0) for kind in KINDS}
     (folder / "swift.conf").write_text(_SWIFT)
     set_swift_dir(str(folder))
     for kind in KINDS:
         _configure(folder, kind, sockets[kind].getsockname()[1], secret)
-    servers = [eventlet.spawn(_run, folder / f"{kind}.conf", kind, sockets[kind]) for kind in KINDS]
+    servers = [eventlet.spawn(_run, folder / f"{kind}.conf", kind, sockets[kind], secret) for kind in KINDS]
     address = f"http://{host}:{sockets['proxy'].getsockname()[1]}"
     sys.stdout.write(f"export AWS_ENDPOINT_URL={address} AWS_REGION=us-east-1\n")
-    sys.stdout.write(f"export AWS_ACCESS_KEY_ID={ACCESS_KEY} AWS_SECRET_ACCESS_KEY={secret}\n")
+    secret_file = shlex.quote(str(folder / "secret"))
+    sys.stdout.write(f'export AWS_ACCESS_KEY_ID={ACCESS_KEY} AWS_SECRET_ACCESS_KEY="$(cat {secret_file})"\n')
     sys.stdout.flush()
     with contextlib.suppress(greenlets.GreenletExit):
         for server in servers:
@@ -110,10 +115,31 @@ def _require_attributes(folder: Path) -> None:
 def _secret(folder: Path) -> str:
     """Return the folder's secret key, which is created on first use."""
     file = folder / "secret"
-    if not file.exists():
+    if not file.exists() or not file.stat().st_size:
         file.touch(mode=0o600)
         file.write_text(os.environ.get("AWS_SECRET_ACCESS_KEY") or secrets.token_urlsafe(24))
     return file.read_text()
+
+
+def _send_secret_to_backends(secret: str) -> None:
+    """Swift's account, container and object servers trust every caller. Here they demand the secret in a header."""
+    from swift.common.bufferedhttp import BufferedHTTPConnection
+
+    begin = BufferedHTTPConnection.putrequest
+
+    def begin_with_secret(connection: Any, *arguments: Any, **options: Any) -> None:
+        begin(connection, *arguments, **options)
+        connection.putheader(_SECRET_HEADER, secret)
+
+    BufferedHTTPConnection.putrequest = begin_with_secret
+
+
+def _is_refused(environment: dict[str, Any], kind: str, secret: str) -> bool:
+    """Return whether a request comes from a web page, or goes to a backend without the secret."""
+    sent = environment.pop(f"HTTP_{_SECRET_HEADER.upper().replace('-', '_')}", "")
+    if kind == "proxy":  # it checks the signature itself
+        return "HTTP_ORIGIN" in environment
+    return not secrets.compare_digest(sent.encode("latin-1"), secret.encode("latin-1"))
 
 
 def _listen(host: str, port: int) -> Any:
@@ -186,7 +212,7 @@ class _OneAtATime:
             return list(self._app(environment, start))  # the write is complete only once the response is consumed
 
 
-def _run(conf_file: Path, kind: str, listener: Any) -> None:
+def _run(conf_file: Path, kind: str, listener: Any, secret: str) -> None:
     """Run one of the four servers. Swift's own run_server would need a process for each."""
     from eventlet import wsgi
     from swift.common.http_protocol import SwiftHttpProtocol
@@ -195,9 +221,16 @@ def _run(conf_file: Path, kind: str, listener: Any) -> None:
 
     app = _OneAtATime(loadapp(str(conf_file), global_conf={"log_name": f"{kind}-server"}))
     cache = _Cache()
+
+    def answer(environment: dict[str, Any], start: Any) -> Iterable[bytes]:
+        if _is_refused(environment, kind, secret):
+            start("403 Forbidden", [("Content-Length", "0")])
+            return []
+        return app({**environment, "swift.cache": cache}, start)
+
     wsgi.server(
         listener,
-        lambda environment, start: app({**environment, "swift.cache": cache}, start),
+        answer,
         NullLogger(),
         protocol=SwiftHttpProtocol,
         capitalize_response_headers=False,  # S3 clients look for "ETag", not "Etag"

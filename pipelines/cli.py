@@ -79,6 +79,7 @@ class _Command(TyperCommand):
         return super().parse_args(ctx, [conceal_argument(argument) for argument in args])
 
     def invoke(self, ctx: Any) -> Any:
+        from pipelines.runtime import tidy_refusals
         from tasks.environment import settle_environment
 
         if weights := ctx.params.get("weights"):  # a Ray worker downloads them itself; only their hash is recorded
@@ -86,7 +87,7 @@ class _Command(TyperCommand):
         settle_environment()
         if ctx.obj:
             ctx.obj()
-        with printing_json(ctx.params):
+        with printing_json(ctx.params), tidy_refusals():
             return super().invoke(ctx)
 
 
@@ -181,7 +182,7 @@ _COMMANDS = {
         (watch.watch, "gwm watch rtsp://gate.local/stream --out ./watch"),
     ),
     "Operate": (
-        (machine.up, "gwm up && export PREFECT_API_URL=http://127.0.0.1:4200/api"),
+        (machine.up, "gwm up && source ~/.gwm/servers.env"),
         (machine.down, "gwm down"),
         (machine.status, "gwm status"),
         (machine.doctor, "gwm doctor --place s3://bucket/dataset"),

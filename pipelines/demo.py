@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from pipelines.interrupt import interruptible
-from pipelines.runtime import ConsoleProgress, default_preset, load_settings, prepare_environment
+from pipelines.runtime import ConsoleProgress, default_preset, load_settings, password_file, prepare_environment
 from pipelines.runtime.servers import MLFLOW_PORT, mlflow_command
 from tasks.errors import WeightsError
 from tasks.footage.rendering import render_footage
@@ -171,8 +171,8 @@ def _render(folder: Path, seed: int, is_hard: bool) -> list[Path]:
 def _next_commands(settings: Settings) -> dict[str, str]:
     return {
         "gwm": shlex.quote(str(Path(sys.executable).with_name("gwm"))),
-        "mlflow": shlex.join([str(Path(sys.executable).with_name("mlflow")), *mlflow_command(settings)[3:]]),
-        "mlflow_address": f"http://127.0.0.1:{MLFLOW_PORT}",
+        "mlflow": shlex.join(["env", f"GWM_HOME={settings.home_path}", *mlflow_command(settings)]),
+        "mlflow_address": f"http://127.0.0.1:{MLFLOW_PORT} (user gwm; the password is in {password_file(settings)})",
     }
 
 

@@ -10,6 +10,7 @@ never credentials: those must be in the environment of every machine.
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -236,6 +237,18 @@ def prepare_process() -> None:
     for name, value in (job_environment() | RAY_DEFAULTS).items():
         os.environ.setdefault(name, value)
     bypass_proxy_for_loopback()
+
+
+def local_ray_authentication() -> dict[str, str]:
+    """Return the variables that the environment lacks for a local Ray to demand a token.
+
+    The token is new and never stored. Ray itself would write one to a file that every account can read.
+    """
+    variables = {} if "RAY_AUTH_MODE" in os.environ else {"RAY_AUTH_MODE": "token"}
+    is_wanted = os.environ.get("RAY_AUTH_MODE", "token").lower() == "token"
+    if is_wanted and not (os.environ.get("RAY_AUTH_TOKEN") or os.environ.get("RAY_AUTH_TOKEN_PATH")):
+        variables["RAY_AUTH_TOKEN"] = secrets.token_hex(32)
+    return variables
 
 
 def bypass_proxy_for_loopback() -> None:

@@ -52,7 +52,7 @@ INNER_ROOMS = {
 
 LEAVES = (
     *("errors", "release", "text", "lazy", "limits", "settings", "experiment", "_presets"),
-    *("ingest_options", "object_options", "credentials", "documents", "environment"),
+    *("ingest_options", "object_options", "credentials", "documents", "environment", "local_paths", "orphans"),
 )
 """What lies loose in tasks/, for all rooms. These files import no room."""
 

@@ -40,6 +40,7 @@ os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")  # a process l
 os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.5")  # how late the end of a training is seen
 os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
 os.environ.setdefault("PREFECT_SERVER_ANALYTICS_ENABLED", "false")
+os.environ.setdefault("PREFECT_API_AUTH_STRING", uuid.uuid4().hex)  # for the flows that tests run in other processes
 os.environ.setdefault("GWM_FEATURES", "none")  # tests that need the weights ask for them
 os.environ["PYTHONPATH"] = python_path(os.environ.get("PYTHONPATH"))
 

@@ -34,7 +34,7 @@ def test_the_settings_page_has_every_variable_of_the_source() -> None:
     source = "".join(path.read_text() for path in paths if path.suffix in ("", ".py", ".yaml", ".sh"))
     constants = set(re.findall(r"^(GWM_\w+)(?::.*)? = ", source, re.MULTILINE))
     used = set(re.findall(r"\bGWM_[A-Z0-9_]*[A-Z0-9]\b", source)) - constants
-    assert {"GWM_HOME", "GWM_FOOTAGE", "GWM_RAY_TOKEN_FILE"} <= used
+    assert {"GWM_HOME", "GWM_FOOTAGE", "GWM_PASSWORD"} <= used
     assert used <= set(re.findall(r"^\| `(\w+)`", (ROOT / "docs/settings.md").read_text(), re.MULTILINE))
 
 

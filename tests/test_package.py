@@ -16,7 +16,7 @@ import pytest
 
 import gwm
 from gwm.clashes import overwritten, require_own_packages
-from pipelines.runtime import load_settings, servers
+from pipelines.runtime import load_settings, password_file, servers
 from tasks.compute.cluster import WORKER_START
 from tasks.decoding._server_handle import _bare_environment
 from tasks.footage.rendering import random_scene, render_footage
@@ -164,11 +164,12 @@ def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, 
         shutil.rmtree(venv, ignore_errors=True)  # several GB where uv cannot link to its cache
 
 
-def run_deployment(name: str, api: str, package: Path, folder: Path, **parameters: object) -> str:
-    """Run a deployment to its end, and return its log."""
+def run_deployment(name: str, package: Path, folder: Path, **parameters: object) -> str:
+    """Run a deployment to its end, after the line that ``gwm up`` prints, and return its log."""
     command = servers.module("prefect", "deployment", "run", f"{name}/{name}", "--watch")
     command += [f"--param={key}={json.dumps(value)}" for key, value in parameters.items()]
-    finished = run(command, package, folder, PREFECT_API_URL=api, PREFECT_HOME=str(folder / "client"))
+    command = ["bash", "-c", 'source "$GWM_HOME/servers.env" && exec "$@"', "bash", *command]
+    finished = run(command, package, folder, PREFECT_HOME=str(folder / "client"))
     assert finished.returncode == 0, finished.stdout + finished.stderr
     return " ".join(finished.stdout.split())
 
@@ -192,14 +193,17 @@ def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
         assert up.returncode == 0, up.stderr
         monkeypatch.setattr(servers, "_deploy", lambda *_: "")  # deploying again takes half a minute
         assert servers.up(settings, project_root=package) == (api, mlflow)  # finds them all running
-        assert insist(f"{api}/automations/filter", b"{}").count(b'"name":"crash-silent-runs"') == 1
+        password = password_file(settings).read_text()
+        assert (
+            insist(f"{api}/automations/filter", b"{}", credentials=password).count(b'"name":"crash-silent-runs"') == 1
+        )
 
-        assert "registered models:/gwm/1" in run_deployment("train-gwm", api, package, tmp_path)
+        assert "registered models:/gwm/1" in run_deployment("train-gwm", package, tmp_path)
         assert resolve_model("models:/gwm/1", settings).is_dir()
-        answer = insist(f"{mlflow}/api/2.0/mlflow/model-versions/get?name=gwm&version=1")
+        answer = insist(f"{mlflow}/api/2.0/mlflow/model-versions/get?name=gwm&version=1", credentials=f"gwm:{password}")
         assert json.loads(answer)["model_version"]["status"] == "READY"
 
-        run_deployment("segment-footage", api, package, tmp_path, inputs=[str(video)], out=str(out), quick=True)
+        run_deployment("segment-footage", package, tmp_path, inputs=[str(video)], out=str(out), quick=True)
         assert_found(out / "fox/masks")
         processes = [process for server in servers.records(settings).values() if (process := server.process())]
         family = [member for process in processes for member in (process, *process.children(recursive=True))]

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import shlex
+from contextlib import suppress
 from typing import Annotated
 
 import typer
 
 from pipelines.commands.tables import print_json, print_table
 from tasks.credentials import SECRET_URIS, conceal, is_concealed, redact
+from tasks.errors import GwmError
 
 
 def up(
@@ -18,13 +20,14 @@ def up(
 ) -> None:
     """Start a local Prefect server, Prefect worker and MLflow server, and deploy the flows.
 
-    The servers listen on loopback only.
+    The servers listen on loopback only, and demand the password that is generated in GWM_HOME.
 
     The deployments ingest GWM_FOOTAGE into GWM_DATASET and train the preset GWM_EXPERIMENT. By default these are
     folders under GWM_HOME, and auto: gwm for train-gwm, and the champion's preset for retraining. A variable
     that is not set keeps its last value. Parameters, schedules and job variables that you have edited stay too.
     """
-    from pipelines.runtime import PROJECT_ROOT, load_settings, servers
+    from pipelines.runtime import PROJECT_ROOT, load_settings, password_file, servers, write_client_script
+    from tasks.registry import list_models
 
     settings = load_settings()
     if is_concealed(footage := conceal(os.environ.get("GWM_FOOTAGE", ""))):  # Prefect stores it as a parameter
@@ -33,12 +36,16 @@ def up(
     api, mlflow = servers.up(
         settings, project_root=PROJECT_ROOT, prefect_port=prefect_port, mlflow_port=mlflow_port, tell=typer.echo
     )
-    no_proxy = f" no_proxy={shlex.quote(os.environ['no_proxy'])}" if os.environ.get("no_proxy") else ""
+    with suppress(GwmError):  # this repairs the models of earlier releases, which MLflow may serve next
+        list_models(settings)
+    variables = {"PREFECT_API_URL": api, "MLFLOW_TRACKING_URI": mlflow, "no_proxy": os.environ.get("no_proxy")}
+    script = write_client_script(settings, {name: value for name, value in variables.items() if value})
     summary = (
         f"Prefect: {api.removesuffix('/api')}\n"
-        f"MLflow:  {mlflow}\n\n"
+        f"MLflow:  {mlflow}\n"
+        f"To log in, enter the content of {password_file(settings)}; MLflow's user name is gwm.\n\n"
         "To ingest the footage now and train on it:\n"
-        f"  export PREFECT_API_URL={api} MLFLOW_TRACKING_URI={mlflow}{no_proxy}\n"
+        f"  source {shlex.quote(str(script))}\n"
         "  prefect deployment run ingest-footage/ingest-footage --watch\n"
         "  prefect deployment run train-gwm/train-gwm --watch"
     )

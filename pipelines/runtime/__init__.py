@@ -13,12 +13,17 @@ from pipelines.runtime._environment import (
     show_warnings,
 )
 from pipelines.runtime._lock import dataset_lock
+from pipelines.runtime._password import password_file, write_client_script
 from pipelines.runtime._preset import AUTO, MethodName, default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
+from pipelines.runtime._refusals import tidy_refusals
 from pipelines.runtime._retries import RETRY_TRANSIENT, read_pending_sources, retried
 from pipelines.runtime._secrets import guard_secrets
+from pipelines.runtime._temporary_server import guard_temporary_server
 
-guard_secrets()  # on import, because a Prefect worker runs a flow without the command line
+# On import, because a Prefect worker or a user's program runs a flow without the command line.
+guard_secrets()
+guard_temporary_server()
 
 __all__ = [
     "AUTO",
@@ -33,6 +38,7 @@ __all__ = [
     "environment_defaults",
     "load_settings",
     "log_step",
+    "password_file",
     "prepare_environment",
     "prepare_ray_driver",
     "publish_facts",
@@ -40,4 +46,6 @@ __all__ = [
     "read_pending_sources",
     "retried",
     "show_warnings",
+    "tidy_refusals",
+    "write_client_script",
 ]

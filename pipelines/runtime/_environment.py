@@ -15,10 +15,17 @@ from pathlib import Path
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
-from pipelines.runtime._temporary_server import guard_temporary_server
+from pipelines.runtime._password import CLIENT_VARIABLES, MLFLOW_USER, read_password
 from pipelines.runtime.servers import running_url
 from tasks.errors import ConfigError, InputError
-from tasks.settings import RAY_DEFAULTS, START_SECONDS, Settings, bypass_proxy_for_loopback, job_environment
+from tasks.settings import (
+    RAY_DEFAULTS,
+    START_SECONDS,
+    Settings,
+    bypass_proxy_for_loopback,
+    job_environment,
+    local_ray_authentication,
+)
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 """The checkout, or site-packages for an installed wheel. Deployments run in this folder."""
@@ -82,15 +89,26 @@ def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str
     return variables
 
 
+def passwords_of_own_servers(settings: Settings) -> dict[str, str]:
+    """Return the password's variables for the servers of ``gwm up`` that this process uses. No other server gets it."""
+    variables = {}
+    for name, url in (("prefect", os.environ.get("PREFECT_API_URL")), ("mlflow", settings.mlflow_tracking_uri)):
+        if url and url.rstrip("/").replace("//localhost:", "//127.0.0.1:") == running_url(name, settings):
+            variables[CLIENT_VARIABLES[name]] = read_password(settings)
+            variables |= MLFLOW_USER if name == "mlflow" else {}
+    return variables
+
+
 def prepare_environment(settings: Settings, *, debug: bool = False) -> None:
     """Apply ``environment_defaults`` to unset variables. Call it before importing Prefect, Ray, MLflow or torch.
 
-    It also exempts loopback from any proxy, and hides all GPUs if ``GWM_DEVICE=cpu``.
+    It also sets the servers' password, exempts loopback from any proxy, and hides all GPUs if ``GWM_DEVICE=cpu``.
     """
     for name, value in environment_defaults(settings, debug=debug).items():
         os.environ.setdefault(name, value)
+    logging.raiseExceptions = debug  # Prefect would print every batch of logs that its server cannot store
+    os.environ.update(passwords_of_own_servers(settings))
     bypass_proxy_for_loopback()
-    guard_temporary_server()
     if settings.device == "cpu":  # torch's optimisers and autograd look for GPUs even when all tensors are on the CPU
         os.environ["CUDA_VISIBLE_DEVICES"] = ""
         warnings.filterwarnings("ignore", "CUDA initialization")
@@ -100,7 +118,7 @@ def prepare_ray_driver(settings: Settings) -> None:
     """Set what ``ray.init`` would set while Prefect's threads are running. A server must not inherit these."""
     os.environ.setdefault("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")
     if not settings.ray_address:
-        os.environ.setdefault("RAY_AUTH_MODE", "token")
+        os.environ.update(local_ray_authentication())
 
 
 class _Terminal(logging.Handler):

@@ -25,6 +25,9 @@ WAIT_SECONDS = 5.0
 logger = logging.getLogger(__name__)
 _is_unreachable = threading.Event()
 
+has_progressed = threading.Event()
+"""Set once any step of this process has finished a unit of its work."""
+
 
 def log_step(message: str) -> None:
     """Write a line to the log of the current flow run, which ``--watch`` and Prefect's UI show; no-op outside one."""
@@ -62,6 +65,8 @@ class ConsoleProgress:
     def __call__(self, done: int, total: int, note: str = "") -> None:
         """Report that ``done`` of ``total`` units are finished."""
         self._latest = (done, total, note)
+        if done:
+            has_progressed.set()
         if self._bar is not None:
             self._bar.update(self._task, completed=done, total=total, note=note)
         elif time.monotonic() - self._last_line >= LINE_SECONDS:
@@ -138,8 +143,9 @@ class Progress(ConsoleProgress):
 
 
 def publish_facts(facts: Mapping[str, Any], *, key: str, description: str) -> None:
-    """Log named values, and attach them to the flow run as a table with one row for each."""
-    log_step(f"{description}\n{_as_line(facts)}")
+    """Log named values, one to a line, and attach them to the flow run as a table with one row for each."""
+    lines = (_as_line({name: value}) for name, value in facts.items())
+    log_step("\n".join([description, *filter(None, lines)]))
     _attach([{"what": name, "value": str(value)} for name, value in facts.items()], key, description)
 
 

@@ -2,30 +2,64 @@
 
 from __future__ import annotations
 
+import os
+import secrets
 import signal
 import sqlite3
+import subprocess
 import sys
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from functools import cache
 from importlib import metadata, util
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import wrapt
+from pydantic import SecretStr
 
+from pipelines.runtime._password import SERVER_VARIABLES
 from tasks.errors import ServiceError
+from tasks.orphans import mortal_environment
 
 _SERVER_MODULE = "prefect.server.api.server"  # Prefect's client imports it only to start a temporary server
 
 
-@cache
 def guard_temporary_server() -> None:
     """Wrap the start of Prefect's temporary server. Commands that never run a flow import nothing for this."""
-    wrapt.register_post_import_hook(
-        lambda module: wrapt.wrap_function_wrapper(module, "SubprocessASGIServer.start", _start), _SERVER_MODULE
-    )
+    wrapt.register_post_import_hook(_wrap, _SERVER_MODULE)
+
+
+def _wrap(module: ModuleType) -> None:
+    wrapt.wrap_function_wrapper(module, "SubprocessASGIServer.start", _start)
+    wrapt.wrap_function_wrapper(module, "SubprocessASGIServer._run_uvicorn_command", _run_guarded)
+
+
+def _run_guarded(_: object, server: Any, *__: object) -> subprocess.Popen[bytes]:
+    """Start the server as Prefect does, but with a password, behind the guard, and ending with this process."""
+    from prefect.settings import get_current_settings
+
+    command = [sys.executable, "-P", "-m", "uvicorn", "--factory", f"{__package__}._guard:prefect_app"]
+    command += ["--app-dir", str(Path(__file__).parents[2]), "--log-level", "error", "--lifespan", "on"]
+    command += ["--host", "127.0.0.1", "--port", str(server.port)]
+    variables = get_current_settings().to_environment_variables(exclude_unset=True)
+    variables |= {"PREFECT_UI_ENABLED": "0", "PREFECT__SERVER_EPHEMERAL": "1", "PREFECT__SERVER_FINAL": "1"}
+    variables[SERVER_VARIABLES["prefect"]] = _client_password()
+    return subprocess.Popen(command, env=os.environ | variables | mortal_environment())
+
+
+def _client_password() -> str:
+    """Return the password that this process's clients send. Without one, they get a new one that is not stored."""
+    from prefect.context import GLOBAL_SETTINGS_CONTEXT
+    from prefect.settings import get_current_settings
+
+    current = get_current_settings()
+    if not current.api.auth_string:
+        root = GLOBAL_SETTINGS_CONTEXT.settings  # that of other threads
+        root.api.auth_string = root.api.auth_string or SecretStr(secrets.token_hex(32))
+        current.api.auth_string = root.api.auth_string
+    return current.api.auth_string.get_secret_value()
 
 
 def _start(start: Callable[..., None], server: Any, arguments: tuple[Any, ...], options: dict[str, Any]) -> None:

@@ -35,6 +35,7 @@ from pipelines.runtime._environment import load_settings
 from pipelines.runtime._stored_secrets import CLEAR_TEXT, clear_secrets, references_in, without_references
 from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables, module
 from tasks.credentials import redact
+from tasks.documents import load_yaml, read_document
 
 _RECORD = "\n\n<!-- The defaults at the last deployment: {} -->"
 _RECORD_PATTERN = re.compile(_RECORD.strip().format("(.*)"))
@@ -65,7 +66,7 @@ def _main() -> None:
 
 def _read(name: str) -> _Tree:
     """Return a file beside this module: a link in a clone, and a copy in a package."""
-    return yaml.safe_load(Path(__file__).with_name(name).read_text())
+    return load_yaml(read_document(Path(__file__).with_name(name)), name)
 
 
 def create_pool(client: SyncPrefectClient) -> None:

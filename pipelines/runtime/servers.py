@@ -1,4 +1,4 @@
-"""``gwm up`` and ``gwm down``: Prefect's server and worker and MLflow's server, all on loopback.
+"""``gwm up`` and ``gwm down``: Prefect's server and worker and MLflow's server, on loopback and with a password.
 
 Each server has a record with its process id and start time in ``GWM_HOME/services``, and a log beside it. ``gwm down``
 stops exactly these processes and their children, never an unrelated process that has reused a process id.
@@ -6,6 +6,7 @@ stops exactly these processes and their children, never an unrelated process tha
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import json
 import os
@@ -18,12 +19,15 @@ import urllib.request
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import psutil
 
+from pipelines.runtime._password import CLIENT_VARIABLES, SERVER_VARIABLES, read_password
 from pipelines.runtime._preset import AUTO
 from pipelines.runtime._temporary_server import require_readable_database
 from tasks.errors import ServiceError
+from tasks.orphans import mortal_environment
 from tasks.release import stamped, unstamped
 from tasks.settings import START_SECONDS, Settings
 
@@ -77,31 +81,44 @@ def up(
     Raises:
         ServiceError: A port is taken or a server does not start. Servers that did start keep running.
     """
-    started = [start_prefect(settings, prefect_port)]
+    password = read_password(settings)
+    ports = {"prefect": prefect_port, "mlflow": mlflow_port}
+    for server in _without_password(password, settings):
+        tell(f"restarting {server.name}, which was started without the present password")
+        ports[server.name] = urlsplit(server.url).port or 0
+        stop(server, settings)
+    started = [start_prefect(settings, ports["prefect"])]
     if settings.tracking_uri.startswith("sqlite:"):  # otherwise there is a server already
-        env = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}  # saves 1.4 GB of processes that nothing uses
         from tasks.registry import follow_moved_home  # torch takes seconds to import
 
         follow_moved_home(settings)
-        command = mlflow_command(settings, mlflow_port)
-        url = f"http://{_LOOPBACK}:{mlflow_port}"
-        started.append(start("mlflow", command, url=url, env=env, settings=settings, port=mlflow_port))
+        started.append(start_mlflow(settings, ports["mlflow"]))
     for server in started:  # both are starting by now
         tell(f"waiting for {server.name} (process {server.pid})")
         wait_until_healthy(server, settings)
     api = started[0].url
     tell("deploying the flows of prefect.yaml")
     env = {name: value for name, value in deployment_variables(settings).items() if os.environ.get(name)}
-    env |= {"GWM_HOME": str(settings.home_path), "PREFECT_API_URL": api}
+    env |= {"GWM_HOME": str(settings.home_path), "PREFECT_API_URL": api, CLIENT_VARIABLES["prefect"]: password}
     tell(_deploy(env, project_root))
     env["PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"] = "INFO"
     command = _own_module("start_worker", "gwm-local")
     env |= {"PREFECT_CLIENT_MAX_RETRIES": WORKER_RETRIES, "PREFECT_CLIENT_RETRY_EXTRA_CODES": "500"}
     worker = start("worker", command, url=api, env=env, settings=settings)
-    wait_until(
-        lambda: b'"ONLINE"' in (answer(f"{api}/work_pools/{WORK_POOL}/workers/filter", b"{}") or b""), worker, settings
-    )
+    workers = f"{api}/work_pools/{WORK_POOL}/workers/filter"
+    wait_until(lambda: b'"ONLINE"' in (answer(workers, b"{}", credentials=password) or b""), worker, settings)
     return api, started[1].url if len(started) > 1 else settings.tracking_uri
+
+
+def _without_password(password: str, settings: Settings) -> list[Server]:
+    """Return the running servers of an earlier release, and those that were started before the password changed."""
+    found = records(settings)
+    variables = {"worker": CLIENT_VARIABLES["prefect"], **SERVER_VARIABLES}
+    return [
+        found[name]
+        for name, variable in variables.items()
+        if name in found and (process := found[name].process()) and process.environ().get(variable) != password
+    ]
 
 
 def start_prefect(settings: Settings, port: int) -> Server:
@@ -113,7 +130,16 @@ def start_prefect(settings: Settings, port: int) -> Server:
     env = {"PREFECT_API_URL": api, "PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL": "WARNING"}  # commands are silent
     # `prefect deployment run --watch` shows a run's log only if the server streams logs, which is off by default.
     env |= {"PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED": "true", "PREFECT_SERVER_LOGS_STREAM_PUBLISHING_ENABLED": "true"}
+    env[SERVER_VARIABLES["prefect"]] = read_password(settings)
     return start("prefect", command, url=api, env=env, settings=settings, port=port)
+
+
+def start_mlflow(settings: Settings, port: int) -> Server:
+    """Serve the embedded MLflow store and its UI, like ``start_prefect``."""
+    command = mlflow_command(settings, port)
+    env = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}  # saves 1.4 GB of processes that nothing uses
+    env[SERVER_VARIABLES["mlflow"]] = read_password(settings)
+    return start("mlflow", command, url=f"http://{_LOOPBACK}:{port}", env=env, settings=settings, port=port)
 
 
 def wait_until_healthy(server: Server, settings: Settings) -> None:
@@ -149,8 +175,8 @@ def deployment_variables(settings: Settings) -> dict[str, str]:
 
 def mlflow_command(settings: Settings, port: int = MLFLOW_PORT) -> list[str]:
     """Return the command that serves the embedded MLflow store and its UI on loopback."""
-    return module(
-        *("mlflow", "server", "--host", _LOOPBACK, "--port", str(port), "--workers", "1"),
+    return _own_module(
+        *("start_server", "mlflow", "--host", _LOOPBACK, "--port", str(port), "--workers", "1"),
         *("--backend-store-uri", settings.tracking_uri),
         *("--artifacts-destination", settings.artifact_root or str(settings.home_path / "mlflow_artifacts")),
     )
@@ -234,10 +260,12 @@ def wait_until(ready: Callable[[], bool], server: Server, settings: Settings) ->
         time.sleep(0.3)
 
 
-def answer(url: str, body: bytes | None = None) -> bytes | None:
+def answer(url: str, body: bytes | None = None, *, credentials: str = "") -> bytes | None:
     """GET a loopback URL, or POST ``body`` to it, without a proxy. Return the response if its status is 200."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     request = urllib.request.Request(url, data=body, headers={"Content-Type": "application/json"})
+    if credentials:
+        request.add_unredirected_header("Authorization", f"Basic {base64.b64encode(credentials.encode()).decode()}")
     try:
         with opener.open(request, timeout=5) as response:
             return response.read() if response.status == 200 else None
@@ -264,9 +292,8 @@ def _own_module(name: str, *arguments: str) -> list[str]:
 def _deploy(env: Mapping[str, str], folder: Path) -> str:
     """Deploy the flows in a process of its own, because it imports all of them; return what it has printed."""
     command = module(f"{__package__}.deploy")
-    finished = subprocess.run(
-        command, cwd=folder, env={**os.environ, **env}, capture_output=True, text=True, check=False
-    )
+    variables = {**os.environ, **env, **mortal_environment()}
+    finished = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
     if finished.returncode != 0:
         raise ServiceError(f"deploying the flows failed:\n{finished.stdout}{finished.stderr}")
     return finished.stdout.strip()

@@ -182,7 +182,8 @@ def _champions(settings: Settings) -> tuple[Row, tuple[Row, ...]]:
 def _champion_row(model: RegisteredModel, settings: Settings) -> Row:
     warn_if_unsafe(model.reference, model.artifact_uri, settings)
     tags = open_run(settings, model.run_id).tags() if model.run_id else {}
-    promotions = [record for record in read_decisions(model.name, settings) if record.promoted]  # newest first
+    decisions = read_decisions(model.name, settings)  # newest first
+    promotions = [record for record in decisions if record.promoted and record.kind != "cameras"]
     last = next((record for record in promotions if record.challenger == model.reference), None)
     return {
         "champion": model.reference,

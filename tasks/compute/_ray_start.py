@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import sys
 import time
@@ -11,10 +12,11 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from ray import _raylet
-from ray._private import services
+from ray._private import ray_constants, services
 from ray._private.node import Node
 
-from tasks.settings import START_SECONDS
+from tasks.orphans import mortal_environment
+from tasks.settings import START_SECONDS, local_ray_authentication
 
 _AGENTS = ("METRICS_AGENT", "METRICS_EXPORT", "DASHBOARD_AGENT_LISTEN", "RUNTIME_ENV_AGENT")
 
@@ -26,6 +28,41 @@ def reload_ray_config() -> None:
     to the servers that it starts.
     """
     _raylet.Config.initialize("")  # type: ignore[attr-defined]
+    _raylet.AuthenticationTokenLoader.instance().reset_cache()  # type: ignore[attr-defined]
+
+
+@contextmanager
+def local_token() -> Iterator[None]:
+    """Give a local Ray its token for the block. A cluster that this process joins later has another one."""
+    added = local_ray_authentication()
+    os.environ.update(added)
+    try:
+        yield
+    finally:
+        for name in added:
+            del os.environ[name]
+
+
+@contextmanager
+def private_node() -> Iterator[None]:
+    """Make a node that starts inside the block listen on loopback only, and end with this process.
+
+    It gets no autoscaler either, which has nothing to scale and would serve its metrics without a token.
+    """
+    saved = (services.start_ray_process, Node.start_monitor, ray_constants.ENABLE_RAY_CLUSTER)
+    start = services.start_ray_process
+
+    def start_privately(*arguments: Any, env_updates: dict[str, str] | None = None, **options: Any) -> Any:
+        variables = {**(env_updates or {}), **mortal_environment(), ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR: "0"}
+        return start(*arguments, env_updates=variables, **options)
+
+    services.start_ray_process = start_privately
+    Node.start_monitor = lambda *_: None
+    ray_constants.ENABLE_RAY_CLUSTER = False
+    try:
+        yield
+    finally:
+        services.start_ray_process, Node.start_monitor, ray_constants.ENABLE_RAY_CLUSTER = saved
 
 
 @contextmanager

@@ -1,8 +1,7 @@
 """Starts a local Ray for a command, or connects to a shared cluster.
 
-A local Ray listens on all network interfaces, whatever address it is given, and anyone who can connect can run code.
-By default Ray protects local clusters with a token in ``~/.ray/auth_token`` (``RAY_AUTH_MODE=token``); this module
-leaves that protection on.
+Anyone who can connect to Ray can run code, so a local Ray listens on loopback and demands a token. It exports no
+metrics, because their port would not ask for the token.
 """
 
 from __future__ import annotations
@@ -19,7 +18,13 @@ import ray
 
 from tasks.compute._allocation import available_memory, num_cpus
 from tasks.compute._devices import gpu_problem_of_worker, select_device
-from tasks.compute._ray_start import long_start_timeout, reload_ray_config, without_usage_stats_process
+from tasks.compute._ray_start import (
+    local_token,
+    long_start_timeout,
+    private_node,
+    reload_ray_config,
+    without_usage_stats_process,
+)
 from tasks.compute.driver import WORKER_VARIABLE, serving_workers
 from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
 from tasks.errors import ServiceError
@@ -53,6 +58,16 @@ def ray_session(settings: Settings) -> Iterator[None]:
         yield
         return
     prepare_process()  # the processes of a local Ray inherit it
+    with nullcontext() if settings.ray_address else local_token():
+        _start_or_connect(settings)
+        try:
+            with serving_workers(settings) if settings.ray_address and ray.is_initialized() else nullcontext():
+                yield
+        finally:
+            ray.shutdown()  # a cluster keeps running
+
+
+def _start_or_connect(settings: Settings) -> None:
     reload_ray_config()
     try:
         if settings.ray_address:
@@ -66,11 +81,6 @@ def ray_session(settings: Settings) -> Iterator[None]:
             f"cannot {where}: {reason[0]}; check GWM_RAY_ADDRESS, RAY_AUTH_MODE, the free space "
             "in /tmp and /dev/shm, and whether the machine is overloaded"
         ) from error
-    try:
-        with serving_workers(settings) if settings.ray_address and ray.is_initialized() else nullcontext():
-            yield
-    finally:
-        ray.shutdown()  # a cluster keeps running
 
 
 @contextmanager
@@ -164,13 +174,14 @@ def _start_local(settings: Settings) -> None:
     variables = {"PYTHONPATH": _python_path(), **_WORKER_TIMEOUTS, **_worker_environment(settings)}
     variables["RAY_TRAIN_ENABLE_PREEMPTION_WATCHER"] = "0"  # a further process, which only a cluster needs
     object_store = settings.ray_object_store_mb * _MEBIBYTE
-    with _killed_on_failure(), without_usage_stats_process(), long_start_timeout():
+    with _killed_on_failure(), without_usage_stats_process(), long_start_timeout(), private_node():
         ray.init(
             address="local",  # without it Ray connects to any cluster that somebody started on this machine
             num_cpus=settings.ray_cpus or num_cpus(),
             num_gpus=0 if settings.device == "cpu" else None,
             _memory=max(available_memory() - object_store, object_store),
             include_dashboard=False,
+            _system_config={"enable_metrics_collection": False},
             object_store_memory=object_store,
             runtime_env={"env_vars": variables, "worker_process_setup_hook": WORKER_START},
             **_quiet(),

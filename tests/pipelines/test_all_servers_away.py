@@ -19,7 +19,7 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.training import train
 from tests.architecture import ROOT
-from tests.pipelines.test_servers import free_port
+from tests.pipelines.test_servers import free_port, log_in
 from tests.s3_server import S3Server
 from tests.startup import python_path
 from tests.tasks.support.small_footage import write_clip
@@ -58,10 +58,7 @@ train.train_gwm(dataset, "debug", overrides=overrides, training_id="away", regis
 
 def start(settings: Settings, ports: tuple[int, int]) -> tuple[servers.Server, servers.Server]:
     """Start Prefect and MLflow; the same ports find what they knew before."""
-    url = f"http://127.0.0.1:{ports[1]}"
-    command = servers.mlflow_command(settings, ports[1])
-    env = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}
-    mlflow = servers.start("mlflow", command, url=url, env=env, settings=settings, port=ports[1])
+    mlflow = servers.start_mlflow(settings, ports[1])
     prefect = servers.start_prefect(settings, ports[0])
     for server in (mlflow, prefect):
         servers.wait_until_healthy(server, settings)
@@ -99,6 +96,7 @@ def test_footage_and_training_are_whole_after_everything_was_away(
     ports = (free_port(), free_port())
     for name, value in environment_defaults(settings).items():
         monkeypatch.setenv(name, value)
+    log_in(settings, monkeypatch)
     upload_footage(tmp_path / "footage", f"{s3_root}/raw")
 
     def leave_and_return(go_on: Callable[[], None]) -> None:

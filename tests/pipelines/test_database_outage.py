@@ -16,7 +16,7 @@ from tasks.training.state import _mlflow
 from tests import postgres
 from tests.architecture import ROOT
 from tests.pipelines.test_deployments import DEPLOYMENTS
-from tests.pipelines.test_servers import free_port
+from tests.pipelines.test_servers import free_port, log_in
 from tests.startup import python_path
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset
 from tests.tasks.training.test_train import curves
@@ -56,7 +56,8 @@ def process(module, *arguments, **variables):
 
 
 @pytest.mark.minutes(cpu=1)
-def test_flows_and_their_worker_outlast_it(tmp_path):
+def test_flows_and_their_worker_outlast_it(tmp_path, monkeypatch):
+    password = log_in(load_settings(), monkeypatch)
     port = free_port()
     api = f"http://127.0.0.1:{free_port()}/api"
     (tmp_path / "waiting.py").write_text(WAITING_FLOW)
@@ -70,7 +71,7 @@ def test_flows_and_their_worker_outlast_it(tmp_path):
         options = (f"--postgres=gwm@127.0.0.1:{port}", f"--port={api.split(':')[2][:-4]}", "--no-ui")
         stack.enter_context(process("start_server", "prefect", *options, **own))
         wait_for(lambda: servers.answer(f"{api}/ready"))
-        client = stack.enter_context(SyncPrefectClient(api))
+        client = stack.enter_context(SyncPrefectClient(api, auth_string=password))
         deploy.create_pool(client)
         deployment = client.create_deployment(
             client.create_flow_from_name("wait"),
@@ -102,6 +103,7 @@ def test_flows_and_their_worker_outlast_it(tmp_path):
 @pytest.mark.minutes(cpu=1)
 def test_a_training_outlasts_it_and_mlflow_has_all_of_it_in_the_end(tmp_path, monkeypatch):
     monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
+    log_in(load_settings(), monkeypatch)
     port = free_port()
     url = f"http://127.0.0.1:{free_port()}"
     settings = local_settings(tmp_path / "home").model_copy(update={"mlflow_tracking_uri": url})

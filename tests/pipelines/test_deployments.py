@@ -11,11 +11,11 @@ import yaml
 from prefect.blocks.system import Secret
 from prefect.client.orchestration import get_client
 from prefect.flows import load_flow_from_entrypoint
-from prefect.settings import PREFECT_API_URL
 from prefect.states import Completed, Pending
 from prefect.workers.process import ProcessJobConfiguration, ProcessWorker
 
 from pipelines.runtime import servers
+from pipelines.runtime.deploy import create_pool
 from tests.architecture import ROOT
 
 FLOWS = [
@@ -66,7 +66,7 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
     monkeypatch.chdir(ROOT)
     flow = load_flow_from_entrypoint(deployment["entrypoint"])
     with get_client(sync_client=True) as client:
-        servers.make_queues(str(PREFECT_API_URL.value()))
+        create_pool(client)
         given = {name: deployment["parameters"][name] for name in flow.parameters.required}
         made = flow.to_deployment("one-at-a-time", parameters=given, work_pool_name=pool, work_queue_name=queue).apply()
         runs = [client.create_flow_run_from_deployment(made) for _ in range(2)]

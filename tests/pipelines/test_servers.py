@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import psutil
 import pytest
 
 from pipelines.runtime import default_preset, servers
+from pipelines.runtime._password import CLIENT_VARIABLES, MLFLOW_USER, read_password
 from tasks.errors import ServiceError, WeightsError
 from tasks.settings import Settings
 from tasks.storage import is_transient
@@ -41,7 +43,9 @@ def free_port() -> int:
 
 
 def is_running(process: psutil.Process) -> bool:
-    return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    with suppress(psutil.NoSuchProcess):
+        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    return False
 
 
 @pytest.mark.slow
@@ -136,8 +140,16 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     assert (places["GWM_FOOTAGE"], places["GWM_EXPERIMENT"]) == ("s3://bucket/raw", "debug")
 
 
-def insist(url: str, body: bytes | None = None) -> bytes:
+def log_in(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Give this process and its children the password of the servers of a home, and return it."""
+    password = read_password(settings)
+    for name, value in (dict.fromkeys(CLIENT_VARIABLES.values(), password) | MLFLOW_USER).items():
+        monkeypatch.setenv(name, value)
+    return password
+
+
+def insist(url: str, body: bytes | None = None, *, credentials: str) -> bytes:
     """Ask until the server answers: on a busy machine it may need longer than a request waits."""
-    while (found := servers.answer(url, body)) is None:
+    while (found := servers.answer(url, body, credentials=credentials)) is None:
         time.sleep(1)
     return found

@@ -17,7 +17,7 @@ from tasks.registry._runs import mlflow_client
 from tasks.training import TrainingProgress, train
 from tasks.training.state import _mlflow
 from tests.architecture import ROOT
-from tests.pipelines.test_servers import free_port
+from tests.pipelines.test_servers import free_port, log_in
 from tests.startup import python_path
 from tests.tasks.support.small_footage import write_clip
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset
@@ -52,6 +52,7 @@ def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
     for index in range(NUM_CLIPS):
         write_clip(tmp_path / "footage" / f"clip{index}", 3, index)
     dataset = str(tmp_path / "dataset")
+    password = log_in(settings, monkeypatch)
     server = servers.start_prefect(settings, port)
     try:
         servers.wait_until_healthy(server, settings)
@@ -76,7 +77,7 @@ def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
                 time.sleep(0.2)
             server = servers.start_prefect(settings, port)
             assert process.wait(200) == 0
-        states = servers.answer(f"{server.url}/flow_runs/filter", b"{}") or b""
+        states = servers.answer(f"{server.url}/flow_runs/filter", b"{}", credentials=password) or b""
         assert states.count(b'"state_type":"COMPLETED"') == 1
     finally:
         servers.stop(server, settings)
@@ -97,12 +98,8 @@ def test_a_training_goes_on_without_mlflow_which_has_all_of_it_in_the_end(
     url = f"http://127.0.0.1:{port}"
     far = settings.model_copy(update={"mlflow_tracking_uri": url})
 
-    def start() -> servers.Server:
-        env = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}
-        command = servers.mlflow_command(settings, port)
-        return servers.start("mlflow", command, url=url, env=env, settings=settings, port=port)
-
-    server = start()
+    log_in(settings, monkeypatch)
+    server = servers.start_mlflow(settings, port)
     seen = dict[str, Any]()
     servers.wait_until_healthy(server, settings)
 
@@ -112,7 +109,7 @@ def test_a_training_goes_on_without_mlflow_which_has_all_of_it_in_the_end(
             seen["left"] = time.monotonic()
         if progress.step == 10:
             seen["seconds"] = time.monotonic() - seen["left"]
-            start()
+            servers.start_mlflow(settings, port)
 
     try:
         result = train(experiment, dataset, None, far, training_id="away", on_progress=leave_and_return)

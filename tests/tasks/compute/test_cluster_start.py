@@ -63,6 +63,22 @@ def test_the_head_of_a_slurm_job_does_not_start_it_either(monkeypatch):
         start_node.main(["--head", "--port=0", "--node-ip-address=127.0.0.1", "--disable-usage-stats"])
 
 
+def test_a_head_generates_a_private_token_and_demands_it(tmp_path, monkeypatch):
+    monkeypatch.delenv("RAY_AUTH_MODE")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(start_node, "reload_ray_config", lambda: None)
+    monkeypatch.setattr(start_node.start, "main", lambda _: sys.exit(os.environ.get("RAY_AUTH_MODE")))
+    file = tmp_path / ".ray/auth_token"
+    tokens = set()
+    for _ in range(2):
+        with pytest.raises(SystemExit, match="token"):
+            start_node.main(["--head"])
+        assert file.stat().st_mode & 0o777 == 0o600
+        tokens.add(file.read_text())
+        file.chmod(0o644)  # as Ray writes it
+    assert [len(token) for token in tokens] == [64]
+
+
 def test_a_prepared_process_does_not_change_its_environment_again(monkeypatch):
     monkeypatch.setenv("https_proxy", "http://proxy.invalid")
     prepare_process()
