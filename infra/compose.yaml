@@ -1,8 +1,8 @@
 # The whole platform on one machine with Docker: Prefect server and worker, MLflow, PostgreSQL, a Ray head and Ray workers.
-#   openssl rand -hex 32 > ~/.gwm_ray_token
-#   GWM_RAY_TOKEN_FILE=~/.gwm_ray_token docker compose -f infra/compose.yaml up --build
-# With GPUs add infra/compose.gpu.yaml. Ports are published on loopback only, because neither Prefect nor MLflow asks
-# for a password. Start commands that use all Ray workers in the container `worker`:
+#   (umask 077 && set -C && echo "GWM_PASSWORD=$(openssl rand -hex 32)" > infra/.env)      once; Compose reads this file
+#   docker compose -f infra/compose.yaml up --build
+# With GPUs add infra/compose.gpu.yaml. All servers demand that password, and their ports are published on loopback only.
+# Start commands that use all Ray workers in the container `worker`:
 #   docker compose -f infra/compose.yaml exec worker gwm segment /data/footage --out /data/masks
 # Footage and datasets are in the volume `data`, which every container mounts at /data. To use S3 instead, set
 # AWS_ENDPOINT_URL and the other AWS_* variables.
@@ -13,7 +13,6 @@ x-gwm: &gwm
   pull_policy: never # `prefect` builds it; several builds of one tag would collide
   restart: unless-stopped
   volumes: [data:/data]
-  secrets: [ray_token]
   environment: &environment
     GWM_RAY_ADDRESS: ray-head:6379
     GWM_MLFLOW_TRACKING_URI: http://mlflow:5000
@@ -24,8 +23,11 @@ x-gwm: &gwm
     GWM_EXPERIMENT: ${GWM_EXPERIMENT:-auto}
     GWM_DEVICE: ${GWM_DEVICE:-cpu} # no container has a GPU, so `auto` chooses a preset for CPUs
     PREFECT_API_URL: http://prefect:4200/api
+    PREFECT_API_AUTH_STRING: &password ${GWM_PASSWORD:?generate it in infra/.env, as the top of compose.yaml shows}
+    MLFLOW_TRACKING_USERNAME: gwm
+    MLFLOW_TRACKING_PASSWORD: *password
     RAY_AUTH_MODE: token
-    RAY_AUTH_TOKEN_PATH: /run/secrets/ray_token
+    RAY_AUTH_TOKEN: *password
     # Passed through only if set, because an empty value is not valid.
     GWM_TRAIN_WORKERS: # by default one GPU per 8 samples of the batch
     AWS_ENDPOINT_URL:
@@ -43,7 +45,7 @@ services:
     shm_size: 256mb
     environment:
       POSTGRES_USER: gwm
-      POSTGRES_PASSWORD: &password ${POSTGRES_PASSWORD:-gwm}
+      POSTGRES_PASSWORD: &database_password ${POSTGRES_PASSWORD:-${GWM_PASSWORD}}
 
   # Both servers wait for PostgreSQL and create their databases. If the SQLite file of an earlier release exists, they keep it.
   prefect:
@@ -54,9 +56,9 @@ services:
       --host 0.0.0.0 --port 4200
     environment:
       <<: *environment
-      PGPASSWORD: *password
+      PGPASSWORD: *database_password
+      PREFECT_SERVER_API_AUTH_STRING: *password
       PREFECT_HOME: /data/prefect
-      PREFECT_UI_API_URL: http://127.0.0.1:4200/api # for the browser, which cannot resolve the host `prefect`
       # By default leases are kept in memory, so after a restart their locks would never be released.
       PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE: prefect.server.concurrency.lease_storage.filesystem
       PREFECT_SERVER_LOGS_STREAM_OUT_ENABLED: "true" # with the next, lets `--watch` show a run's log
@@ -74,7 +76,7 @@ services:
       python -m pipelines.runtime.start_server mlflow --postgres gwm@postgres --sqlite /data/mlflow.db
       --host 0.0.0.0 --port 5000 --workers 1 --allowed-hosts mlflow:5000,127.0.0.1:5000,localhost:5000
       --artifacts-destination /data/mlflow_artifacts
-    environment: {<<: *environment, PGPASSWORD: *password, MLFLOW_SERVER_ENABLE_JOB_EXECUTION: "false"}
+    environment: {<<: *environment, PGPASSWORD: *database_password, MLFLOW_SERVER_ENABLE_JOB_EXECUTION: "false"}
     ports: ["127.0.0.1:5000:5000"]
     healthcheck:
       test: [CMD, wget, --quiet, --output-document=-, "http://127.0.0.1:5000/health"]
@@ -125,7 +127,3 @@ services:
 volumes:
   data:
   postgres:
-
-secrets:
-  ray_token:
-    file: ${GWM_RAY_TOKEN_FILE:?a file that holds a random token, outside the checkout}

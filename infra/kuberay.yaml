@@ -1,5 +1,5 @@
 # A Ray cluster on Kubernetes with the KubeRay operator (1.5.1 or newer, for token authentication).
-#   kubectl apply -f infra/kuberay.yaml
+#   kubectl apply -f infra/kuberay_volume.yaml -f infra/kuberay.yaml
 # Push the image to a registry that the cluster can pull from, and enter its name below. The operator creates the token's
 # Secret (gwm-ray) and sets RAY_AUTH_MODE and RAY_AUTH_TOKEN in the pods. For Prefect, MLflow and the deployments as well,
 # leave this file as it is and use kustomization.yaml.
@@ -26,15 +26,19 @@ spec:
         annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict: "false", karpenter.sh/do-not-disrupt: "true"}
       spec:
         restartPolicy: Never # the operator replaces a failed pod, and Ray's autoscaler expects one node per pod
+        securityContext: {fsGroup: 1000} # lets the image's user write to the volume
+        volumes:
+          - {name: data, persistentVolumeClaim: {claimName: gwm-ray-head}} # from kuberay_volume.yaml
         containers:
           - name: ray-head
             image: gwm:0.6.0
+            volumeMounts: [{name: data, mountPath: /data}]
             env: &env
               - {name: GWM_RAY_ADDRESS, value: auto} # for commands in the pod
               # Pods share no disk. Enter a bucket for the checkpoints: training stops if a worker cannot reach them.
               - {name: GWM_RUNS_URI, value: "s3://YOUR_BUCKET/runs"}
               # Enter an MLflow server, such as http://mlflow:5000. Without one, the runs and the model registry are on
-              # the head's disk and are lost with its pod, and a run's metrics appear only when it has finished.
+              # the head's volume, and a run's metrics appear only when it has finished.
               - {name: GWM_MLFLOW_TRACKING_URI, value: ""}
               # A training with several workers starts GPU pods. With GWM_DEVICE=cuda, all work that can use one does.
               - {name: GWM_RAY_ADDS_GPUS, value: "true"}

@@ -1,4 +1,5 @@
-# The whole platform on Kubernetes; see docs/kubernetes.md. Enter your image and your bucket below, then:
+# The whole platform on Kubernetes. Create its volumes and its password as docs/kubernetes.md says, enter your image and
+# your bucket below, then:
 #   kubectl apply -k infra
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -18,6 +19,7 @@ configMapGenerator:
       - GWM_RAY_ADDS_GPUS=true # false on a cluster without GPUs
       - GWM_DEVICE=auto # starts GPU pods only for a training with several workers; cuda starts them for all work
       - GWM_MLFLOW_TRACKING_URI=http://mlflow:5000
+      - MLFLOW_TRACKING_USERNAME=gwm
       - PREFECT_API_URL=http://prefect:4200/api
 
 namespace: gwm

@@ -16,7 +16,7 @@ auth:
 min_workers: 1
 max_workers: 1
 
-setup_commands: []
+setup_commands: [chmod 600 ~/.ray/auth_token]
 
 # The head queries no cloud metadata address, because `ray up` gives it ~/ray_bootstrap_config.yaml. Even with usage
 # statistics disabled, it would send one report if RAY_USAGE_STATS_REPORT_URL were a URL.

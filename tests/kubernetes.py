@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import os
 import shutil
 import subprocess
@@ -22,6 +21,7 @@ HEAD = "gwm-ray-head-svc"
 BUCKET = "gwm"
 SECRETS = {
     "gwm-ray": {"auth_token": "a token of the tests"},
+    "gwm-password": {"password": "a-password-of-the-tests"},
     "gwm-s3": {
         "AWS_ENDPOINT_URL": "http://s3:9000",
         "AWS_REGION": "us-east-1",
@@ -44,8 +44,12 @@ def manifests() -> list[dict[str, Any]]:
     return list(yaml.safe_load_all(built.stdout.replace("YOUR_BUCKET", BUCKET)))
 
 
+def volumes() -> list[dict[str, Any]]:
+    return list(yaml.safe_load_all((ROOT / "infra/kubernetes_volumes.yaml").read_text()))
+
+
 def of_kind(kind: str) -> dict[str, Any]:
-    return {each["metadata"]["name"]: each for each in manifests() if each["kind"] == kind}
+    return {each["metadata"]["name"]: each for each in (*volumes(), *manifests()) if each["kind"] == kind}
 
 
 def pods() -> dict[str, Pod]:
@@ -75,9 +79,5 @@ def _variables(container: Mapping[str, Any]) -> dict[str, str]:
             variables |= of_kind("ConfigMap")[source["configMapRef"]["name"]]["data"]
     for each in container.get("env", ()):
         secret = each.get("valueFrom", {}).get("secretKeyRef")
-        variables[each["name"]] = _secret(secret["name"], secret["key"]) if secret else each["value"]
+        variables[each["name"]] = SECRETS[secret["name"]][secret["key"]] if secret else each["value"]
     return variables
-
-
-def _secret(name: str, key: str) -> str:
-    return SECRETS[name][key] if name in SECRETS else base64.b64decode(of_kind("Secret")[name]["data"][key]).decode()

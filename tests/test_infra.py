@@ -33,7 +33,7 @@ COMPOSE, COMPOSE_GPU, KUBERAY, SSH = (
     yaml.safe_load((INFRA / name).read_text())
     for name in ("compose.yaml", "compose.gpu.yaml", "kuberay.yaml", "ray_cluster.yaml")
 )
-TOKEN = "a token of the tests"
+TOKEN = "a-token-of-the-tests"
 HEAD_SERVICE = f"{KUBERAY['metadata']['name']}-head-svc"
 IMAGE = f"gwm:{RELEASE}"
 HERE = {
@@ -102,15 +102,23 @@ def test_compose_builds_its_image_once_and_passes_on_temporary_credentials() -> 
     assert all(it["pull_policy"] == "never" and "AWS_SESSION_TOKEN" in it["environment"] for it in own)
 
 
-def test_the_browser_gets_an_api_address_that_compose_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
-    from prefect.settings import Settings as PrefectSettings
+def test_every_server_and_client_of_compose_has_the_generated_password() -> None:
+    for name, service in COMPOSE["services"].items():
+        variables = filled(service["environment"], {})
+        secret = {value for key, value in variables.items() if re.search("PASSWORD|AUTH_STRING|AUTH_TOKEN", key)}
+        assert secret == {TOKEN}, name
+    assert "PREFECT_SERVER_API_AUTH_STRING" in COMPOSE["services"]["prefect"]["environment"]
+    assert COMPOSE["x-gwm"]["environment"]["RAY_AUTH_TOKEN"].startswith("${GWM_PASSWORD:?")  # it has no default
 
-    service = COMPOSE["services"]["prefect"]
-    for name, value in filled(service["environment"], {}).items():
-        if name.endswith("_URL"):
-            monkeypatch.setenv(name, value)
-    (published,) = service["ports"]
-    assert PrefectSettings().server.ui.api_url == f"http://{published.rpartition(':')[0]}/api"
+
+def test_the_registry_of_kuberay_alone_is_on_a_volume_that_outlasts_the_cluster() -> None:
+    claim = yaml.safe_load((INFRA / "kuberay_volume.yaml").read_text())
+    assert complaints("kubernetes.json", claim) == []
+    head = KUBERAY["spec"]["headGroupSpec"]["template"]["spec"]
+    (volume,) = head["volumes"]
+    (mount,) = head["containers"][0]["volumeMounts"]
+    assert (volume["name"], volume["persistentVolumeClaim"]["claimName"]) == (mount["name"], claim["metadata"]["name"])
+    assert Path(image_variables()["GWM_HOME"]).is_relative_to(mount["mountPath"])
 
 
 def test_pods_have_what_a_training_on_a_gpu_needs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,9 +166,10 @@ def build_image(containers: Containers) -> None:
 
 def filled(environment: Mapping[str, str | None], given: Mapping[str, str]) -> dict[str, str]:
     """Put in variables, and their defaults where they are not given, as Compose does."""
+    password = re.compile(r"\$\{GWM_PASSWORD(:\?[^}]*)?\}")
     pattern = re.compile(r"\$\{(\w+):-([^}]*)\}")
     return {
-        name: pattern.sub(lambda found: given.get(found[1], found[2]), value)
+        name: pattern.sub(lambda found: given.get(found[1], found[2]), password.sub(TOKEN, value))
         for name, value in environment.items()
         if value is not None
     }
@@ -176,7 +185,6 @@ def start_services(
 
     given: variables of whoever starts them.
     """
-    containers.run("prefect", ["sh", "-c", f"mkdir /run/secrets; echo {TOKEN} > /run/secrets/ray_token"])
     started: dict[str, Started] = {}
     for name, it in services.items():
         for other, needed in it.get("depends_on", {}).items():
@@ -215,16 +223,26 @@ def test_the_image_and_the_servers_of_compose_work(tmp_path: Path) -> None:
                 wait_until_healthy(containers, name, started)
         assert containers.run("prefect", ["find", "/data", "-name", "*.db"]) == ""
 
-        def url(password: str = "gwm") -> str:
+        for address in ("prefect:4200/api/admin/settings", "mlflow:5000/version", "ray-head:8265/api/jobs/"):
+            with pytest.raises(AssertionError, match="401 Unauthorized"):
+                containers.run("postgres", ["wget", "--output-document=-", f"http://{address}"])
+
+        def url(password: str = TOKEN) -> str:
             return containers.run("mlflow", ["python", "-c", DATABASE_URL], **AS_GWM, PGPASSWORD=password).split()[-1]
 
         containers.run("mlflow", ["touch", "/data/earlier.db"])
         assert url() == "postgresql+psycopg2://gwm@postgres/mlflow"
         drop = f"{postgres.PROGRAMS}/dropdb --force --host=postgres --username=gwm mlflow"
-        containers.run("postgres", drop.split(), PGPASSWORD="gwm")
+        containers.run("postgres", drop.split(), PGPASSWORD=TOKEN)
         assert url() == "sqlite:////data/earlier.db"
         with pytest.raises(AssertionError, match="password authentication failed"):
             url("another")
+
+        legacy = ["--host=postgres", "--username=gwm", "--command=ALTER ROLE gwm PASSWORD 'gwm'", "postgres"]
+        containers.run("postgres", [f"{postgres.PROGRAMS}/psql", *legacy], PGPASSWORD=TOKEN)
+        assert url() == "sqlite:////data/earlier.db"
+        with pytest.raises(AssertionError, match="password authentication failed"):
+            url("gwm")
 
 
 S3 = {"AWS_ENDPOINT_URL": "http://s3:9000", "AWS_REGION": "us-east-1", "AWS_ACCESS_KEY_ID": "gwm:gwm"}

@@ -11,7 +11,7 @@ import pytest
 from tasks.release import RELEASE
 from tasks.settings import Settings
 from tests.architecture import ROOT
-from tests.kubernetes import HEAD, KUSTOMIZE, NO_KUSTOMIZE, manifests, of_kind, pods
+from tests.kubernetes import HEAD, KUSTOMIZE, NO_KUSTOMIZE, SECRETS, manifests, of_kind, pods, volumes
 from tests.test_infra import COMPOSE, complaints, needs_namespaces
 
 pytestmark = [
@@ -21,7 +21,7 @@ pytestmark = [
 
 
 def test_every_object_follows_its_schema():
-    for each in (each for each in manifests() if each["kind"] != "Secret"):  # kustomize has written that one
+    for each in (*volumes(), *manifests()):
         assert complaints("raycluster.yaml" if each["kind"] == "RayCluster" else "kubernetes.json", each) == []
     assert complaints("kubernetes.json", of_kind("Service")["mlflow"] | {"spec": {"port": 1}})
 
@@ -93,6 +93,24 @@ def test_node_autoscalers_evict_neither_the_worker_nor_the_head_nor_a_server():
             "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
             "karpenter.sh/do-not-disrupt": "true",
         }
+
+
+def test_deleting_the_platform_keeps_its_volumes():
+    assert not {"Namespace", "PersistentVolumeClaim", "Secret"} & {each["kind"] for each in manifests()}
+    claimed = set(re.findall(r"'claimName': '([\w-]+)'", str(manifests())))
+    assert claimed == set(of_kind("PersistentVolumeClaim")) == {"postgres", "prefect", "mlflow", "worker"}
+    namespaces = {each["metadata"]["namespace"] for each in (*of_kind("PersistentVolumeClaim").values(), *manifests())}
+    assert namespaces == set(of_kind("Namespace"))
+
+
+def test_every_server_and_client_has_the_generated_password():
+    password = SECRETS["gwm-password"]["password"]
+    assert pods()["prefect"].variables["PREFECT_SERVER_API_AUTH_STRING"] == password
+    assert pods()["mlflow"].variables["MLFLOW_TRACKING_PASSWORD"] == password
+    assert pods()["postgres"].variables["POSTGRES_PASSWORD"] == password
+    for variables in (pods()[name].variables for name in ("worker", HEAD, "cpu", "gpu")):
+        assert variables["PREFECT_API_AUTH_STRING"] == variables["MLFLOW_TRACKING_PASSWORD"] == password
+        assert variables["MLFLOW_TRACKING_USERNAME"]
 
 
 def test_nothing_is_exposed():

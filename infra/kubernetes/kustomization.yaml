@@ -2,10 +2,7 @@
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 
-resources: [namespace.yaml, postgres.yaml, prefect.yaml, mlflow.yaml, worker.yaml]
-secretGenerator:
-  - name: gwm-postgres # only the pods of the namespace reach PostgreSQL; the password counts only at its first start
-    literals: [password=gwm]
+resources: [network_policy.yaml, postgres.yaml, prefect.yaml, mlflow.yaml, worker.yaml]
 configurations: [ray_references.yaml]
 patches:
   - target: {kind: RayCluster}

@@ -8,14 +8,6 @@ spec:
   selector: {app: mlflow}
   ports: [{port: 5000}]
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: mlflow
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: 50Gi}}
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -44,7 +36,9 @@ spec:
             - --artifacts-destination=/data/mlflow_artifacts
           env:
             - name: PGPASSWORD
-              valueFrom: {secretKeyRef: {name: gwm-postgres, key: password}}
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
+            - name: MLFLOW_TRACKING_PASSWORD
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
             - {name: MLFLOW_SERVER_ENABLE_JOB_EXECUTION, value: "false"}
           readinessProbe:
             httpGet: {path: /health, port: 5000}

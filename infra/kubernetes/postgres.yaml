@@ -7,14 +7,6 @@ spec:
   selector: {app: postgres}
   ports: [{port: 5432}]
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: postgres
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: 20Gi}}
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -33,7 +25,7 @@ spec:
           env:
             - {name: POSTGRES_USER, value: gwm}
             - name: POSTGRES_PASSWORD
-              valueFrom: {secretKeyRef: {name: gwm-postgres, key: password}}
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
             - {name: PGDATA, value: /var/lib/postgresql/data/17} # initdb refuses a mount point with lost+found
           readinessProbe:
             exec:

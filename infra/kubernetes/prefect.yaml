@@ -8,14 +8,6 @@ spec:
   selector: {app: prefect}
   ports: [{port: 4200}]
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: prefect
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: 10Gi}}
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -36,9 +28,11 @@ spec:
           args: [prefect, --postgres=gwm@postgres, --sqlite=/data/prefect/prefect.db, --host=0.0.0.0, --port=4200]
           env:
             - name: PGPASSWORD
-              valueFrom: {secretKeyRef: {name: gwm-postgres, key: password}}
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
+            - name: PREFECT_SERVER_API_AUTH_STRING
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
             - {name: PREFECT_HOME, value: /data/prefect}
-            - {name: PREFECT_API_URL, value: "http://127.0.0.1:4200/api"} # also the browser's, through a forwarded port
+            - {name: PREFECT_API_URL, value: "http://127.0.0.1:4200/api"}
             # By default leases are kept in memory, so after a restart their locks would never be released.
             - {name: PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE, value: prefect.server.concurrency.lease_storage.filesystem}
             # These two let `--watch` show a run's log.

@@ -1,14 +1,6 @@
 # The Prefect worker, in which all flows run as Ray drivers. It joins Ray without CPUs or GPUs, because a driver must run
 # on a node of its cluster, and deploys the flows at every start; edits made on the server stay. Its volume keeps the
 # pretrained weights.
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: worker
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: 20Gi}}
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -42,6 +34,10 @@ spec:
             - {name: RAY_AUTH_MODE, value: token}
             - name: RAY_AUTH_TOKEN
               valueFrom: {secretKeyRef: {name: gwm-ray, key: auth_token}} # the KubeRay operator creates it
+            - name: PREFECT_API_AUTH_STRING
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
+            - name: MLFLOW_TRACKING_PASSWORD
+              valueFrom: {secretKeyRef: {name: gwm-password, key: password}}
             - {name: PREFECT_CLIENT_MAX_RETRIES, value: "8"} # survives an hour's outage of the server
             - {name: PREFECT_CLIENT_RETRY_EXTRA_CODES, value: "500"} # or of its database
           livenessProbe: # a Ray node exits when its head is replaced, so the pod must restart to join the new one

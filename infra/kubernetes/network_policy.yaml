@@ -1,9 +1,4 @@
-apiVersion: v1
-kind: Namespace
-metadata:
-  name: gwm
----
-# Prefect and MLflow ask for no password, so only the pods of this namespace may connect. kubectl port-forward still works.
+# Only the pods of this namespace may connect. kubectl port-forward still works.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
