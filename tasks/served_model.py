@@ -113,7 +113,7 @@ def _limit_requests() -> None:
         except InputError as error:
             raise _BadRequestError(str(error)) from None
 
-    Request.body = body  # type: ignore[method-assign]
+    Request.body = body  # type: ignore[method-assign, assignment]
 
 
 def _files_in(request: object) -> Sequence[str | bytes] | None:

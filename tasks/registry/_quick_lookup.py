@@ -1,7 +1,7 @@
 """Looks up a registered model without MLflow's client, whose import and start take several seconds.
 
 The registry is asked every time, because aliases move and versions are deleted. Whatever is unusual here, such as
-authentication, another database or another schema, is left to the client.
+a token, another database or another schema, is left to the client.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ import json
 import os
 import re
 import sqlite3
+from base64 import b64encode
 from contextlib import closing, suppress
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode, urlsplit
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 from tasks.settings import bypass_proxy_for_loopback
 
@@ -57,7 +58,11 @@ def _from_server(tracking_uri: str, query: dict[str, str]) -> dict[str, Any]:
     bypass_proxy_for_loopback()
     route = "registered-models/alias" if "alias" in query else "model-versions/get"
     address = f"{tracking_uri.rstrip('/')}/api/2.0/mlflow/{route}?{urlencode(query)}"
-    with urlopen(address, timeout=_TIMEOUT_SECONDS) as reply:
+    request = Request(address)
+    user, password = (os.environ.get(f"MLFLOW_TRACKING_{part}") for part in ("USERNAME", "PASSWORD"))
+    if user and password:
+        request.add_unredirected_header("Authorization", f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}")
+    with urlopen(request, timeout=_TIMEOUT_SECONDS) as reply:
         return _fields(json.load(reply)["model_version"])
 
 

@@ -10,6 +10,7 @@ Every request first checks that the server is reachable, because MLflow's own cl
 from __future__ import annotations
 
 import errno
+import fcntl
 import hashlib
 import json
 import logging
@@ -18,7 +19,7 @@ import socket
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -309,8 +310,19 @@ def mlflow_client(settings: Settings) -> Any:
     follow_moved_home(settings)
     import mlflow
 
-    with mlflow_errors(f"reach MLflow at {settings.tracking_uri}"):
+    with mlflow_errors(f"reach MLflow at {settings.tracking_uri}"), _creating_alone(settings.tracking_uri):
         return mlflow.MlflowClient(tracking_uri=settings.tracking_uri, registry_uri=settings.tracking_uri)
+
+
+@contextmanager
+def _creating_alone(tracking_uri: str) -> Iterator[None]:
+    """Lock an SQLite store while a client opens it. The first creates its tables, and a second at once would fail."""
+    with ExitStack() as held:
+        if tracking_uri.startswith("sqlite:///"):
+            file = Path(f"{urlsplit(tracking_uri).path[1:]}.lock")
+            with suppress(OSError):  # a store in a read-only folder exists already
+                fcntl.flock(held.enter_context(file.open("a")), fcntl.LOCK_EX)
+        yield
 
 
 def require_reachable(tracking_uri: str) -> None:

@@ -3,6 +3,8 @@ from __future__ import annotations
 import json
 import logging
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -122,3 +124,20 @@ def test_a_full_disk_is_one_line(settings: Settings, caplog: pytest.LogCaptureFi
         event.remove(Engine, "before_cursor_execute", stop_growing)
         logging.getLogger("mlflow").removeHandler(caplog.handler)
     assert "SQLAlchemy" not in caplog.text
+
+
+@pytest.mark.minutes(cpu=0.5)
+def test_two_processes_open_a_new_store_at_once(tmp_path: Path) -> None:
+    code = (
+        "import sys, mlflow.store.tracking.sqlalchemy_store; from tasks.registry import list_models; "
+        "from tasks.settings import Settings; print(flush=True); input(); list_models(Settings(home=sys.argv[1]))"
+    )
+    command = [sys.executable, "-c", code, str(tmp_path)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+    with subprocess.Popen(command, **pipes) as first, subprocess.Popen(command, **pipes) as second:
+        for process in (first, second):
+            process.stdout.readline()
+        for process in (first, second):
+            process.stdin.write(b"\n")
+    assert (first.returncode, second.returncode) == (0, 0)
+    assert (tmp_path / "mlflow.db").exists()
