@@ -205,9 +205,10 @@ def _train_stage(
     name = run.root.name
     experiment = run.agree(wanted).experiment
     finished = run.read("result")
-    if finished is not None and _is_whole(run.model):
+    is_emptied = not (run.model.exists() or run.checkpoints.exists())  # to free space, since MLflow has the model
+    if finished is not None and (is_emptied or _is_whole(run.model)):
         result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})
-        if result.run_id and result.logged_model and find_damage(result.logged_model, settings):
+        if not is_emptied and result.run_id and result.logged_model and find_damage(result.logged_model, settings):
             record = open_run(settings, result.run_id)
             log_model(record._part(RIVAL) if inputs._host_id else record, run.model)
         return registered(result, settings, register_as)
