@@ -36,7 +36,7 @@ def _wrap(module: ModuleType) -> None:
     wrapt.wrap_function_wrapper(module, "SubprocessASGIServer._run_uvicorn_command", _run_guarded)
 
 
-def _run_guarded(_: object, server: Any, *__: object) -> subprocess.Popen[bytes]:
+def _run_guarded(_: Callable[..., Any], server: Any, *__: Any) -> Any:
     """Start the server as Prefect does, but with a password, behind the guard, and ending with this process."""
     from prefect.settings import get_current_settings
 

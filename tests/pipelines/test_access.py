@@ -179,7 +179,9 @@ def test_both_pages_work_in_a_browser_under_another_host_name(running: Settings)
             page = browser.new_context(http_credentials=credentials).new_page()
             page.set_default_timeout(180_000)
             page.route(re.compile(r"^https?://(?!localhost:)"), lambda route: route.abort())
-            with page.expect_response(lambda got: got.request.method == "POST" and got.ok):
+            with page.expect_response(
+                lambda got: got.ok and re.search("/api/flow_runs/|/ajax-api/", got.url) is not None
+            ):
                 page.goto(mlflow if credentials else prefect.removesuffix("/api"))
                 if not credentials:
                     page.fill("input[type=password]", password)
