@@ -109,7 +109,7 @@ def given_boxes(clips: Mapping[str, Clip]) -> Iterator[None]:
             patch.object(flow, "read_flows", lambda *_: {}),
             patch.object(tracks, "verified_frames", lambda track, *_, **__: set(track)),
             patch.object(labels.LabelledWindow, "_is_changed", property(_nothing_changed)),
-            patch("model.video._detection.is_another_field", lambda *_: False),
+            patch("model.video._detection.why_unsuited", lambda *_: None),
         ):
             stack.enter_context(each)
         yield

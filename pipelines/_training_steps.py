@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
+from functools import partial
 from uuid import NAMESPACE_URL, uuid5
 
 from prefect import get_run_logger, task
@@ -21,7 +22,7 @@ from tasks.distillation import describe_sample, label_datasets
 from tasks.distillation._internal import label_with_head
 from tasks.errors import StorageError
 from tasks.promotion import BenchmarkScores, DecisionRecord, Evidence, Verdict, apply_gate, judge_training
-from tasks.promotion._internal import ModelChoice, choose_model
+from tasks.promotion._internal import ModelChoice, choose_model, offer_to_cameras, review_after_upgrade
 from tasks.registry import CHAMPION, find_alias, find_version, is_no_model, open_run
 from tasks.registry._internal import find_damage
 from tasks.text import plural
@@ -199,6 +200,36 @@ def apply_decision(
     )
     emit_decision(record)
     return record
+
+
+@task(**retried(5, 60))
+def compare_on_streams(model: str, dataset: str, version: int) -> str | None:
+    """Decide whether cameras follow the champion, and return the outcome; None if that has been decided before."""
+    if (champion := find_champion.fn(model)) is None:
+        return None
+    progress = partial(Progress, "compare on streams", key="streams")
+    record = offer_to_cameras(model, champion, [pin_dataset(dataset, version)], load_settings(), progress)
+    if record is None:
+        return None
+    outcome = f"follow {record.challenger}" if record.promoted else f"keep {record.champion or 'the bundled model'}"
+    log_step(sentence := f"cameras {outcome}: {record.reason}")
+    return sentence
+
+
+@task(**retried(5, 60))
+def review_champion(model: str, dataset: str, version: int) -> str | None:
+    """After an upgrade, compare a head with the new default pipeline, and return the outcome; otherwise None."""
+    if (champion := find_champion.fn(model)) is None:
+        return None
+    progress = partial(Progress, "compare the champion with this release's pipeline", key="upgrade")
+    record = review_after_upgrade(model, champion, [pin_dataset(dataset, version)], load_settings(), progress)
+    if record is None:
+        return None
+    if record.promoted:
+        emit_decision(record)
+    sentence = f"{champion} {'is replaced by the default pipeline' if record.promoted else 'stays'}: {record.reason}"
+    (get_run_logger().warning if record.promoted else log_step)(sentence)
+    return sentence
 
 
 def train_preset(preset: str, overrides: Sequence[str | Override], dataset: str, version: int) -> TrainingResult:

@@ -7,6 +7,7 @@ twice. Retrainings of one model take turns, so the later one trains only if foot
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import timedelta
@@ -112,17 +113,31 @@ def retrain_on_new_footage(
         ingested = ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything)
         has_waited = turn.enter_context(one_at_a_time(f"models:/{model}", f"retraining of {model}", load_settings()))
         retrain = partial(_retrain, ingested=ingested, min_new_percent=min_new_percent, anew=anew, force=force)
-        result = retrain(model, request, benchmark=benchmark, root=root)
+        version = ingested["version"]
+        review = version is not None and steps.review_champion(model, dataset, version, wait_for=[ingested])
+        result = retrain(model, request, benchmark=benchmark, root=root) | ({"upgrade": review} if review else {})
         if has_waited and result["outcome"] == "nothing new":
             result["reason"] = f"another retraining of {model} has just ended, after which {result['reason']}"
-        version = ingested["version"]
-        if version is not None and needs_camera_model(steps.find_champion(model), dataset, version, overrides or []):
-            for_cameras = replace(request, preset=REALTIME, overrides=camera_overrides(request.overrides))
-            cameras = retrain(camera_model_name(model), for_cameras)
-            result["cameras"] = f"{camera_model_name(model)}: {cameras['outcome']}, {cameras['reason']}"
+        if version is not None:
+            result |= _serve_cameras(model, request, version, retrain)
         if ingested["kept"]:
             result["footage"] = ingested["kept"]
         return publish_retraining(result)
+
+
+def _serve_cameras(
+    name: str, request: TrainingRequest, version: int, retrain: Callable[[str, TrainingRequest], dict[str, Any]]
+) -> dict[str, str]:
+    """Retrain a model for the cameras if they need one of their own, and decide which model they follow."""
+    ((dataset, _),) = request.datasets
+    facts = {}
+    if needs_camera_model(steps.find_champion(name), dataset, version, list(map(str, request.overrides))):
+        for_cameras = replace(request, preset=REALTIME, overrides=camera_overrides(request.overrides))
+        cameras = retrain(camera_model_name(name), for_cameras)
+        facts["cameras"] = f"{camera_model_name(name)}: {cameras['outcome']}, {cameras['reason']}"
+    if streams := steps.compare_on_streams(name, dataset, version):
+        facts["streams"] = streams
+    return facts
 
 
 def _retrain(

@@ -49,8 +49,8 @@ def train_gwm(
         experiment: The preset; by default both ``gwm`` and ``detector``, of which the better model is kept.
         version: Dataset version; by default the latest, or that of the training that is resumed.
         overrides: Changes to the preset, such as ``optimisation.num_steps=500``.
-        register_as: Name in MLflow's model registry. The first model of a name becomes its champion, unless
-            it has collapsed, or is of the default preset or ``realtime`` and worse than the bundled weights.
+        register_as: Name in MLflow's model registry. The first model of a name becomes its champion if it is
+            shown to be no worse than the bundled weights.
         training_id: Resume this training. By default, the same parameters resume the same training.
         initial_model: Reference of a model to fine-tune; by default the bundled weights, or none.
         joint: Further datasets to train on. If their frame gaps differ, override ``data.gaps_from=recipe``.
@@ -74,13 +74,7 @@ def train_gwm(
         register_as=register_as,
         workers=workers,
     )
-    run = steps.resolve_request(request)
-    with steps.exclusive(run):
-        labels = steps.label_footage(run)
-        model = steps.train_models(run, labels)
-        comparison = steps.compare_with_baseline(run, model)
-        decision = steps.decide_promotion(run, model, comparison)
-    result = report_training(labels, model, comparison, decision)
+    result = _train(request)
     if benchmark and root:
         result["scores"] = evaluate_model(result["registered"] or result["model"], benchmark, root)
         log_step(f"scored {result['scores']['headline']:.3f} on {benchmark}")  # a subflow has a log of its own
@@ -116,13 +110,20 @@ def refine_model(
         register_as=register_as,
         workers=workers,
     )
+    return _train(request)
+
+
+def _train(request: TrainingRequest) -> dict[str, Any]:
+    """Run the steps of a training or a refinement, and report its result."""
     run = steps.resolve_request(request)
     with steps.exclusive(run):
         labels = steps.label_footage(run)
-        refined = steps.train_model(run, wait_for=[labels])
-        comparison = steps.compare_with_baseline(run, refined)
-        decision = steps.decide_promotion(run, refined, comparison)
-    return report_training(labels, refined, comparison, decision)
+        model = steps.train_models(run, labels)
+        comparison = steps.compare_with_baseline(run, model)
+        decision = steps.decide_promotion(run, model, comparison)
+        if decision and decision.promoted and decision.evidence:
+            steps.compare_on_streams(decision.model, run.datasets[0].uri, run.datasets[0].version, wait_for=[decision])
+    return report_training(labels, model, comparison, decision)
 
 
 def paired(datasets: list[str], versions: list[int] | None) -> list[tuple[str, int | None]]:

@@ -2,7 +2,7 @@
 
 ::
 
-    /home/ann/trip/a.mp4    REDACTED-5f1c09d2aa41/a.mp4
+    /data/ann/trip/a.mp4    REDACTED-5f1c09d2aa41/a.mp4
 
 The digits are a hash of the folder. ``GWM_HOME/folders`` has a file for each, so only that home can restore the path.
 """

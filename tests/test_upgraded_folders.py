@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,12 +21,16 @@ from pipelines.watch import watch_page
 from tasks.dataset import open_dataset
 from tasks.distillation import label_datasets
 from tasks.experiment import load_experiment
+from tasks.promotion import roll_back
+from tasks.promotion._internal import review_after_upgrade
+from tasks.registry import find_version, is_no_model
 from tasks.release import VERSION
 from tasks.settings import Settings
 from tasks.training import legacy_overrides, train
 from tasks.watch import Watcher, WatchOptions
 from tests.releases import unpack
 from tests.resources.make_release import DEFAULT, DEFAULT_HALF, REGIONS, request_json
+from tests.tasks.promotion.test_decide import gains
 from tests.test_upgrades import settings_of, unfinished
 
 pytestmark = pytest.mark.slow
@@ -119,6 +125,21 @@ def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Se
         40,
         64,
     )
+
+
+@pytest.mark.parametrize(("release", "gain"), [("0.5.0", -0.1), ("0.6.0", 0.0)])
+def test_a_gwm_champion_stays_only_if_it_is_no_loss_in_the_new_pipeline(then, settings, gain, monkeypatch) -> None:
+    monkeypatch.setattr(
+        "tasks.promotion._champion._compare", lambda *_: gains(gain, gain, purpose="upgrade", champion_is_teacher=True)
+    )
+    head = find_version("models:/gwm@champion", settings).reference
+    review = partial(review_after_upgrade, "gwm", head, [], settings, nullcontext)
+    assert review().promoted == (gain < 0)
+    assert is_no_model(settings, find_version("models:/gwm@champion", settings)) == (gain < 0)
+    if gain < 0:
+        roll_back("gwm", "", settings)
+    assert find_version("models:/gwm@champion", settings).reference == head
+    assert review() is None
 
 
 @pytest.mark.parametrize("release", ["5ddf9ff", "0.4.0", "0.5.0", "0.6.0"])

@@ -26,8 +26,8 @@ from benchmarks.scoreboard.scores import score
 from model.masks import resize_area, resize_nearest
 from tasks.promotion import Evidence, GateRule, MeasuredClip
 from tasks.promotion._compare import Comparison, excerpt_limit
-from tasks.promotion._decide import is_no_worse, outcome_of
-from tasks.promotion._excerpts import Excerpt, Segmented, choose_excerpts
+from tasks.promotion._decide import is_better, is_no_worse, outcome_of
+from tasks.promotion._excerpts import Excerpt, Segmented, camera_name, choose_excerpts
 from tasks.promotion._scoring import scoring_of
 from tasks.settings import Settings
 from tasks.training import teacher_key
@@ -67,6 +67,8 @@ def main(options: Sequence[str] = ()) -> None:
         report(own)
     print("\nall sets" if pairs else "promotion: needs --sets, see benchmarks/promotion/__init__.py")
     report(pairs)
+    print("\nwithout added faults")
+    report([pair for pair in pairs if "+" not in "".join(pair.names)])
 
 
 def compare(clips: Sequence[Clip], folder: Path, raft_weights: str | None) -> Iterator[Pair]:
@@ -110,7 +112,12 @@ def measure(excerpt: Excerpt, ids: Mapping[str, ClipIds]) -> Iterator[tuple[tupl
         found[name] = Segmented(masks=np.stack(masks), ids=[frames[frame] for frame in excerpt.tracked])
     for first, second in combinations(found, 2):
         if any(each.masks.any() for each in (labels, found[first], found[second])):
-            clip = replace(scoring.measure(found[first], found[second]), recording=excerpt.window.clip.video_id)
+            clip = replace(
+                scoring.measure(found[first], found[second]),
+                recording=excerpt.window.clip.video_id,
+                camera=camera_name(excerpt.window),
+                clip=str(excerpt),
+            )
             assert clip.champion
             yield (first, second), clip
             yield (second, first), replace(clip, challenger=clip.champion, champion=clip.challenger)
@@ -120,10 +127,10 @@ def report(pairs: Sequence[Pair]) -> None:
     """Print how often a challenger is called better, and how often it is accepted as no worse."""
     for band, (low, high) in _BANDS.items():
         if found := [pair.evidence for pair in pairs if low <= pair.true_gain <= high]:
-            num_better = sum(outcome_of(each, GateRule()) == "better" for each in found)
+            num_better = sum(is_better(each, GateRule()) for each in found)
             num_accepted = sum(is_no_worse(each, GateRule()) for each in found)
             print(f"  true gain {band:11} {len(found):4} pairs, {num_better:4} better, {num_accepted:4} no worse")
 
 
 def _outcome(evidence: Evidence) -> str:
-    return outcome_of(evidence, GateRule())
+    return f"{outcome_of(evidence, GateRule())}, {'accepted' if is_no_worse(evidence, GateRule()) else 'rejected'}"

@@ -8,7 +8,7 @@ from typing import ClassVar
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
 from model.masks import Image, resize_area
@@ -19,20 +19,23 @@ _SIZE = (224, 336)
 _COLOUR_UNITS = (50, 10, 10)  # of L, a and b
 _NUM_SCALES = 4
 _NUM_VALUES = 3 * (len(_COLOUR_UNITS) + _NUM_SCALES)
-_MAX_DISTANCE = 1.1  # the clips of one camera mostly have less than 0.6, and other fields more than 1.2
+_MAX_DISTANCE = 0.9  # the clips of one camera mostly have less than 0.6, and other places more than 1
 
 
 class KnownScenery(nn.Module):
     """Quantiles of colour and texture of some frames. They recognise a camera, but not the rest of its field."""
 
-    optional_state: ClassVar[tuple[str, ...]] = ("statistics",)
+    optional_state: ClassVar[tuple[str, ...]] = ("statistics", "holds_on_new_cameras")
 
     statistics: Float[Tensor, "n c"]
     """Unused rows are zero."""
+    holds_on_new_cameras: Bool[Tensor, ""]
+    """Whether the detector was shown to be no worse than its teacher on held-out recordings of other scenery."""
 
     def __init__(self) -> None:
         super().__init__()
         self.register_buffer("statistics", torch.zeros(NUM_SCENES, _NUM_VALUES))
+        self.register_buffer("holds_on_new_cameras", torch.tensor(False))
 
     def remember(self, images: Sequence[Image]) -> None:
         """Store up to ``NUM_SCENES`` frames."""

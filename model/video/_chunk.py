@@ -93,7 +93,9 @@ class Networks:
     cache: MeasurementCache | None = None
     """Shares measurements with other predictors of the same frames. It does not change the masks."""
     default: Callable[[], Networks | None] = lambda: None
-    """Returns the networks of the default pipeline, for footage that a detector does not know; None without DINOv2."""
+    """Returns the networks of the default pipeline, for footage that a detector may not suit.
+
+    Without DINOv2 they have no ``head``."""
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
 
     def head(self) -> Method | None:

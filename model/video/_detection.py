@@ -18,7 +18,7 @@ from model.methods._internal import Detector, FrameDetector
 from model.networks.small_unet import folded
 from model.video._batching import batch_size, batches, in_parallel, on_device, uses_batches
 from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
-from model.video._familiarity import UNFAMILIAR, is_another_field
+from model.video._familiarity import UNTESTED, why_unsuited
 from model.video._footage import Footage
 from model.video._local_search import find_from_middle
 from model.video._objects import as_detections, find_objects, painted, scores_of, track_score, within
@@ -102,7 +102,9 @@ class Detection(Pipeline):
     search_seconds: float = 0.22
     """With a static camera, a CPU searches one whole frame in this time, and the others only near its objects."""
     fallback: Pipeline | None = None
-    """Segments footage of another field. If ``refinement`` is its own, it applies only there."""
+    """Segments footage that the detector may not suit. If ``refinement`` is its own, it applies only there."""
+    fallback_without_features: Pipeline | None = None
+    """Takes its place if DINOv2 is not available."""
 
     @property
     def max_side_px(self) -> int:
@@ -117,8 +119,8 @@ class Detection(Pipeline):
         rest = iter(images)
         first = list(islice(rest, _NUM_PREVIEWED))
         images = chain(first, rest)
-        if self.fallback and is_another_field(first[:: _NUM_PREVIEWED - 1], model, networks):
-            return _segment_unfamiliar(self.fallback, images, frame_rate, networks, observer)
+        if self.fallback and (reason := why_unsuited(first[:: _NUM_PREVIEWED - 1], model, networks)):
+            return self._fall_back(reason, images, frame_rate, networks, observer)
         footage = Footage(images, frame_rate, self.max_pixels or int(model.max_pixels))
         search_seconds = self.search_seconds if len(footage) > MAX_BURST_FRAMES else 0.0
         network = folded(model.network)
@@ -149,15 +151,20 @@ class Detection(Pipeline):
             is_stills=len(footage) <= MAX_BURST_FRAMES,
         )
 
-
-def _segment_unfamiliar(
-    pipeline: Pipeline, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
-) -> ChunkResult:
-    default = networks.default()
-    assert default
-    default = replace(default, references=networks.references, cache=networks.cache)
-    result = pipeline.segment((downscale(each, pipeline.max_side_px) for each in images), frame_rate, default, observer)
-    return replace(result, flagged_frames={**result.flagged_frames, UNFAMILIAR: len(result.segments)})
+    def _fall_back(
+        self, reason: str, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
+    ) -> ChunkResult:
+        default = networks.default()
+        assert default
+        pipeline = self.fallback
+        if default.head() is None:
+            pipeline = self.fallback_without_features
+            reason = UNTESTED
+        assert pipeline
+        default = replace(default, references=networks.references, cache=networks.cache)
+        images = (downscale(each, pipeline.max_side_px) for each in images)
+        result = pipeline.segment(images, frame_rate, default, observer)
+        return replace(result, flagged_frames={**result.flagged_frames, reason: len(result.segments)})
 
 
 def detector_of(networks: Networks) -> Detector:

@@ -1,7 +1,8 @@
 """Tells whether footage resembles what a model of the default training has learned from.
 
 A head that was trained under water has forgotten much about other subjects, so these get the default pipeline.
-A detector has never seen them.
+A detector has never seen them, and mistakes the plants and particles of a new camera for objects. So it is used on
+the cameras that it was trained on, and on others of its field only if it has been shown to hold there.
 """
 
 from __future__ import annotations
@@ -22,6 +23,14 @@ UNFAMILIAR = (
     "the footage resembles none that the model was trained on, so the default pipeline segmented it: "
     "add such footage to the model with gwm retrain"
 )
+NEW_CAMERA = (
+    "the footage resembles none of the cameras that the detector was trained on, and it has not been shown to hold on "
+    "others, so the default pipeline segmented it: add such footage to the model with gwm retrain"
+)
+UNTESTED = (
+    "the camera is new to the detector, and DINOv2 is not available, so the pipeline without features segmented it: "
+    "add such footage to the model with gwm retrain, or see gwm doctor about DINOv2"
+)
 
 
 def is_unfamiliar(images: Sequence[Image], networks: Networks) -> bool:
@@ -40,13 +49,16 @@ def is_unfamiliar(images: Sequence[Image], networks: Networks) -> bool:
     return True
 
 
-def is_another_field(images: Sequence[Image], detector: Detector, networks: Networks) -> bool:
-    """Return whether a detector knows none of some frames. DINOv2 is loaded only if their camera is new."""
-    if detector.views.is_empty or any(map(detector.scenery.shows, images)):
-        return False
+def why_unsuited(images: Sequence[Image], detector: Detector, networks: Networks) -> str | None:
+    """Return why a detector must not segment these frames of a scene; None if it may. Its cameras need no DINOv2."""
+    if any(map(detector.scenery.shows, images)):
+        return None
+    if not detector.scenery.holds_on_new_cameras or detector.views.is_empty:
+        return NEW_CAMERA
     default = networks.default()
-    head = default.head() if default else None
-    return head is not None and not any(detector.views.resemble(view_of(image, head)) for image in images)
+    if (head := default.head() if default else None) is None:
+        return UNTESTED
+    return None if any(detector.views.resemble(view_of(image, head)) for image in images) else UNFAMILIAR
 
 
 def view_of(image: Image, head: Method) -> Float[Tensor, "1 rows columns c"]:

@@ -9,7 +9,7 @@ import cv2
 from model.masks import Image, resize_area
 from model.methods._internal import Detector
 from model.video._chunk import Networks
-from model.video._familiarity import is_another_field
+from model.video._familiarity import why_unsuited
 
 UNKNOWN_SCENE = (
     "the model has not been shown to work on this scene, so the bundled real-time model runs in its place: "
@@ -46,7 +46,7 @@ class FieldMonitor:
             return self._is_known
         small = resize_area(image, _SIZE)
         if self._is_due(small):
-            is_known = not is_another_field([image], self._detector, self._networks)
+            is_known = why_unsuited([image], self._detector, self._networks) is None
             self._num_dissents = 0 if is_known == self._is_known else self._num_dissents + 1
             if self._tested is None or self._num_dissents == _NUM_DISSENTS:
                 self._is_known = is_known

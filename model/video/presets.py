@@ -84,6 +84,9 @@ LEGACY_REALTIME = PredictorConfig(name="realtime", pipeline=LegacyRealtime(refin
 
 
 _DETECTOR = PredictorConfig(
-    name="detector", pipeline=Detection(fallback=DEFAULT.pipeline, refinement=DEFAULT.refinement)
+    name="detector",
+    pipeline=Detection(
+        fallback=DEFAULT.pipeline, fallback_without_features=NO_FEATURES.pipeline, refinement=DEFAULT.refinement
+    ),
 )
-"""A trained detector, with the default pipeline for footage of another field."""
+"""A trained detector, with the default pipeline for footage that it may not suit."""

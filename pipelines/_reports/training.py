@@ -72,8 +72,10 @@ def describe_decision(record: DecisionRecord | None) -> str | None:
 def explain(record: DecisionRecord) -> str:
     """Return the reason for a decision, and what to use if a bundled baseline has won."""
     evidence = record.evidence
-    if record.promoted or evidence is None or evidence.challenges_trained or not evidence.has_champion:
+    if record.promoted or evidence is None or evidence.challenges_trained:
         return record.reason
+    if not evidence.has_champion:
+        return f"{record.reason}. So {record.challenger} has no alias"
     if not can_register_baseline(evidence, load_settings()):
         return f"{record.reason}. So segment without --model, or overrule this with `gwm promote {record.challenger}`"
     if not evidence.champion_is_bundled:

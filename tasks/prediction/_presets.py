@@ -109,7 +109,10 @@ def choose_preset(
         tracking = Sam2Tracking(long_chunk_seconds=0.0) if quick else Sam2Tracking()
         return replace(preset, name=f"{preset.name}-sam2", sam2=tracking)
     if folder is not None:
-        return preset_of_method(read_experiment(location(folder)).method, quick=quick, resting=resting, crf=crf)
+        method = read_experiment(location(folder)).method
+        if resting and isinstance(method, DetectorConfig):
+            choose_preset(resting=True, on_bytes=on_bytes)  # its fallback cannot apply the option without DINOv2
+        return preset_of_method(method, quick=quick, resting=resting, crf=crf)
     if Settings().features == "auto":
         try:
             fetch_weights(THINGS_FEATURES, on_bytes=on_bytes)
@@ -133,8 +136,11 @@ def preset_of_method(
             # a head that only copied its teacher has not learned which scenery is none
             preset = preset.with_settings(model_proposals=preset.pipeline.proposals)
     elif isinstance(method, DetectorConfig):
-        other = _WITH_FLAGS["objectness"][resting][quick]
-        preset = DETECTOR.with_settings(fallback=other.pipeline, refinement=other.refinement)
+        plain = presets.NO_FEATURES_QUICK if quick else presets.NO_FEATURES
+        other = _WITH_FLAGS["objectness"][resting][quick] if Settings().features == "auto" else plain
+        preset = DETECTOR.with_settings(
+            fallback=other.pipeline, fallback_without_features=plain.pipeline, refinement=other.refinement
+        )
         name = DETECTOR.name + "-quick" * quick + "-resting" * resting
         preset = replace(preset, name=name, supervised_teacher="SAM 2" if method.learned_from_sam2 else None)
     elif quick or resting:
@@ -197,14 +203,17 @@ def build_predictor(
         refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
-        default=cache(partial(_default_networks, getattr(config.pipeline, "fallback", None), device)),
+        default=cache(partial(_default_networks, config.pipeline, device)),
         device=torch.device(device),
     )
     return VideoPredictor(config, networks)
 
 
-def _default_networks(pipeline: Pipeline | None, device: str) -> Networks | None:
-    if pipeline is None or not choose_preset().pipeline.uses_objectness:
+def _default_networks(detection: Pipeline, device: str) -> Networks | None:
+    if not isinstance(detection, Detection):
+        return None
+    has_features = choose_preset().pipeline.uses_objectness
+    if (pipeline := detection.fallback if has_features else detection.fallback_without_features) is None:
         return None
     estimator = build_estimator(pipeline.flow.estimator, None, device=device)
     config = replace(presets.DEFAULT, pipeline=pipeline)

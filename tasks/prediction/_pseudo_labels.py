@@ -25,7 +25,8 @@ def storing_pseudo_labels(
     frames = []
     for index, found in enumerate(predictions, first_frame):
         if window := window_of.get(index):
-            frames.append((as_pseudo_label(found), _levels(found.segments[-1]), found.is_sharp, as_stored_ids(found)))
+            label = as_pseudo_label(found.soft_mask)
+            frames.append((label, _levels(found.segments[-1]), found.is_sharp, as_stored_ids(found.ids)))
             if index == window.frames[-1]:
                 masks, before, is_sharp, ids = zip(*frames, strict=True)
                 coarse = np.stack([resize_area(each, before[0].shape) for each in before])  # chunks differ in size
@@ -35,15 +36,15 @@ def storing_pseudo_labels(
         yield found
 
 
-def as_pseudo_label(found: FramePrediction) -> UInt8[np.ndarray, "h w"]:
+def as_pseudo_label(foreground: Float[Tensor, "H W"]) -> UInt8[np.ndarray, "h w"]:
     """Return a frame's foreground probability as it is stored: downscaled, and from 0 to 255."""
-    return downscale(_levels(found.soft_mask), _LABEL_SIDE_PX)
+    return downscale(_levels(foreground), _LABEL_SIDE_PX)
 
 
-def as_stored_ids(found: FramePrediction) -> Ids:
+def as_stored_ids(ids: Ids) -> Ids:
     """Return a frame's ids as they are stored."""
-    rows, columns = found.ids.shape
-    return resize_nearest(found.ids, scaled_size(rows, columns, _IDS_SIDE_PX)).astype(np.uint16)
+    rows, columns = ids.shape
+    return resize_nearest(ids, scaled_size(rows, columns, _IDS_SIDE_PX)).astype(np.uint16)
 
 
 def _levels(soft: Float[Tensor, "h w"]) -> UInt8[np.ndarray, "h w"]:

@@ -9,7 +9,7 @@ from pydantic import TypeAdapter
 
 from tasks.errors import ConfigError, StorageError
 from tasks.promotion._compare import Comparison, OnProgress
-from tasks.promotion._decide import MIN_CLIPS, describe, is_as_good, outcome_of
+from tasks.promotion._decide import MIN_CLIPS, describe, is_no_worse, outcome_of
 from tasks.promotion._evidence import Evidence, GateRule
 from tasks.registry import load_model, open_run, read_model_files
 from tasks.settings import Settings
@@ -31,7 +31,7 @@ class ModelChoice(NamedTuple):
 def choose_model(
     head: TrainingResult, detector: TrainingResult, plan: TrainingPlan, settings: Settings, on_progress: OnProgress
 ) -> ModelChoice:
-    """Return the detector if it is as good as the head, which is several times as slow. ``plan`` is the head's.
+    """Return the detector if it is shown to be no worse than the much slower head. ``plan`` is the head's.
 
     On very few clips the detector must be better, because one of so little footage may fail on any other.
     The evidence is kept in the detector's folder, so the same call later makes the same choice at once.
@@ -48,7 +48,7 @@ def choose_model(
         recorded = TypeAdapter(Evidence).dump_python(evidence, mode="json")
         run.write(_RECORD, {"head": files.weights_sha256, "evidence": recorded})
     is_tested = len(evidence.gains) >= MIN_CLIPS or outcome_of(evidence, GateRule()) == "better"
-    has_won = is_tested and is_as_good(evidence, GateRule())
+    has_won = is_tested and is_no_worse(evidence, GateRule())
     facts = describe(evidence, GateRule(), "the head")
     sentence = f"{'the detector' if has_won else 'the head on DINOv2'}. The detector's result: {facts}"
     _upload(sentence, head.run_id, settings)

@@ -9,16 +9,26 @@ from functools import cached_property
 
 import numpy as np
 
+from model.methods._internal import DetectorConfig
 from tasks.compute import select_device
 from tasks.dataset import DatasetPin, open_dataset
 from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.prediction import PredictorSpec, preset_of_method
 from tasks.promotion._cues import MIN_AREA
 from tasks.promotion._decide import is_clear
-from tasks.promotion._evidence import Evidence, GateRule, Measure, MeasuredClip
-from tasks.promotion._excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
+from tasks.promotion._evidence import Evidence, GateRule, Measure, MeasuredClip, Purpose
+from tasks.promotion._excerpts import (
+    MIN_EXCERPTS,
+    Excerpt,
+    Known,
+    Segmented,
+    camera_name,
+    choose_excerpts,
+    segment_excerpts,
+)
 from tasks.promotion._scoring import MAX_AREA, scoring_of
-from tasks.registry import NO_MODEL, ModelFiles, read_model_files
+from tasks.registry import NO_MODEL, ModelFiles, read_model_files, realtime_files
+from tasks.registry.cameras import can_stream
 from tasks.settings import Settings
 from tasks.training import TEACHERS, TrainingPlan, plan_training, teacher_key
 from tasks.training._internal import head_key
@@ -54,6 +64,7 @@ class Comparison:
         *,
         is_decisive: bool = True,
         known: Known | None = None,
+        purpose: Purpose = "champion",
     ) -> None:
         """Choose the excerpts; only a few unless the challenger's promotion depends on the outcome."""
         self.challenger = challenger
@@ -63,6 +74,9 @@ class Comparison:
             plan, pins, max_excerpts=limit, num_scored=self.num_scored, known=known
         )
         self._plan = plan
+        self._pins = pins
+        self._purpose = purpose
+        self._bundled = realtime_files() if purpose == "cameras" else plan.baseline()
         self._settings = settings
         self._is_decisive = is_decisive
         self._on_progress = on_progress
@@ -71,11 +85,16 @@ class Comparison:
 
     def baseline_for(self, champion: Model) -> Model:
         """Return what the challenger is compared with: a trained champion, or else the bundled model of its kind."""
-        return champion if self._is_trained(champion) else self._plan.baseline()
+        return champion if self._is_trained(champion) else self._bundled
 
     def against(self, champion: Model) -> tuple[Evidence, list[ComparedClip]]:
-        """Measure the challenger and ``baseline_for(champion)`` on ever more excerpts, until the outcome is clear."""
+        """Measure the challenger and ``baseline_for(champion)`` on ever more excerpts, until the outcome is clear.
+
+        A model that is meant for cameras is measured on streams.
+        """
         baseline = self.baseline_for(champion)
+        if self._bundled and baseline and can_stream(self.challenger) and can_stream(baseline):
+            self.excerpts = [replace(each, is_streamed=True) for each in self.excerpts]
         clips = list[ComparedClip]()
         count = 0
         while True:
@@ -83,12 +102,22 @@ class Comparison:
             count = min(len(self.excerpts), max(MIN_EXCERPTS, 2 * done))
             clips += self._compare(range(done, count), baseline)
             evidence = self._evidence(clips, count, baseline, champion)
-            if count == len(self.excerpts) or is_clear(evidence, GateRule()):
+            if count == len(self.excerpts) or is_clear(evidence, GateRule(), self._has_every_camera(count)):
                 break
         self._on_progress(len(self.excerpts), len(self.excerpts))
         for uri in {each.window.dataset.uri for each in self.excerpts}:
             evict_unused(uri, self._used_files)
         return evidence, clips
+
+    @property
+    def warning(self) -> str | None:
+        """Why the training's footage limits what a comparison can show."""
+        return self._plan.warning(self._pins)
+
+    def num_trained_recordings(self, clips: Sequence[ComparedClip]) -> int:
+        """Return how many recordings of these clips have other frames that the challenger was trained on."""
+        trained = self._plan.windows(self._pins).training if self._plan.teacher else ()
+        return len({clip.measured.recording for clip in clips} & {window.clip.video_id for window in trained})
 
     def spec(self, model: Model) -> PredictorSpec:
         """Return the predictor that ``gwm segment`` runs for a model."""
@@ -101,13 +130,12 @@ class Comparison:
         key = repr((model.weights_sha256, model.experiment.method, model.roles)) if model else NO_MODEL
         found = self._segmented[key]
         if excerpts := self.excerpts[len(found) : count]:
-            spec = self.spec(model)
-            labels = self._labels_of(model)
-            missing = [each for each in excerpts if not (labels and each.has_labels(labels))]
-            self._used_files += [each.masks_file(spec) for each in missing]
-            computed = iter(segment_excerpts(spec, missing, self._settings))
-            found += [next(computed) if each in missing else each.read_labels(labels) for each in excerpts]
+            found += self._read_or_segment(self.spec(model), excerpts, self._labels_of(model), needs_same_frames=True)
         return found[:count]
+
+    def _has_every_camera(self, count: int) -> bool:
+        cameras = [each.window.camera for each in self.excerpts]
+        return set(cameras[:count]) == set(cameras)
 
     def _labels_of(self, model: Model) -> str:
         """Return the key of the pseudo-labels that a model may have made in this training; empty if there is none."""
@@ -119,38 +147,62 @@ class Comparison:
     def _compare(self, indices: range, baseline: Model) -> Iterator[ComparedClip]:
         """Yield those of the excerpts in which the teacher or a model has an object."""
         self._on_progress(indices.start, len(self.excerpts))
-        teacher = self._plan.teacher
+        teachers = dict(zip(indices, self._teacher_masks(self.excerpts[indices.start : indices.stop]), strict=True))
         owns, others = (self.segment(model, indices.stop) for model in (self.challenger, baseline))
         for index in indices:
             excerpt = self.excerpts[index]
-            labels = excerpt.read_labels(teacher_key(teacher)) if teacher else self.segment(None, indices.stop)[index]
+            labels = teachers[index]
             if any(each.masks.any() for each in (labels, owns[index], others[index])):
                 scoring = scoring_of(excerpt, labels, self.device, with_features=self._reference == "quality")
                 measured = scoring.measure(owns[index], others[index])
                 measured = replace(
-                    measured, clip=str(excerpt), recording=excerpt.window.clip.video_id, footage=excerpt.footage
+                    measured,
+                    clip=str(excerpt),
+                    camera=camera_name(excerpt.window),
+                    recording=excerpt.window.clip.video_id,
+                    footage=excerpt.footage,
                 )
                 yield ComparedClip(excerpt=excerpt, challenger=owns[index], baseline=others[index], measured=measured)
             self._on_progress(index + 1, len(self.excerpts))
 
+    def _teacher_masks(self, excerpts: Sequence[Excerpt]) -> list[Segmented]:
+        """Without pseudo-labels of this release, the default pipeline is the teacher."""
+        key = teacher_key(self._plan.teacher) if self._plan.teacher else ""
+        return self._read_or_segment(self._default, [replace(each, is_streamed=False) for each in excerpts], key)
+
+    def _read_or_segment(
+        self, spec: PredictorSpec, excerpts: Sequence[Excerpt], labels: str, *, needs_same_frames: bool = False
+    ) -> list[Segmented]:
+        """Return the pseudo-labels with the key ``labels``, and a predictor's masks where there are none."""
+
+        def is_labelled(each: Excerpt) -> bool:
+            has_same_frames = each.frames == each.window.frames and not each.is_streamed
+            return bool(labels) and (has_same_frames or not needs_same_frames) and each.has_labels(labels)
+
+        missing = [each for each in excerpts if not is_labelled(each)]
+        self._used_files += [each.masks_file(spec) for each in missing]
+        computed = iter(segment_excerpts(spec, missing, self._settings))
+        return [next(computed) if each in missing else each.read_labels(labels) for each in excerpts]
+
     def _evidence(self, clips: Sequence[ComparedClip], count: int, baseline: Model, champion: Model) -> Evidence:
         is_lenient = not (self._plan.teacher or (clips and self._is_decisive))
         return Evidence(
+            purpose=self._purpose,
             has_champion=self._is_decisive,
             clips=tuple(clip.measured for clip in clips),
             held_out=self._is_held_out,
             degenerate=_degenerate_fraction(self.segment(self.challenger, count)) if is_lenient else None,
             reference=self._reference,
+            is_streamed=any(each.is_streamed for each in self.excerpts),
             champion_is_teacher=baseline is None,
             champion_is_bundled=baseline is not None and baseline is not champion,
-            is_faster=_kind(self.challenger) == "objects" and _kind(baseline) in ("cue", "objectness"),
+            is_faster=_is_faster(self.challenger, baseline),
         )
 
     def _is_trained(self, model: Model) -> bool:
         if model is None or model.experiment.name == NO_MODEL:
             return False
-        bundled = self._plan.baseline()
-        return bundled is None or bundled.weights_sha256 != model.weights_sha256
+        return self._bundled is None or self._bundled.weights_sha256 != model.weights_sha256
 
     @cached_property
     def _default(self) -> PredictorSpec:
@@ -166,6 +218,15 @@ def excerpt_limit(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> int:
     """Return how many excerpts may be compared: half of the labelled windows, since a head costs as much as labels."""
     wanted = len(plan.windows(pins).windows) // 2 if plan.teacher else Comparison.max_excerpts
     return min(max(wanted, 2 * MIN_EXCERPTS), Comparison.max_excerpts)
+
+
+def _is_faster(challenger: ModelFiles, baseline: Model) -> bool:
+    """Return whether a detector is compared with a head, or with a wider detector."""
+    own = challenger.experiment.method
+    other = baseline.experiment.method if baseline else None
+    if not isinstance(own, DetectorConfig):
+        return False
+    return own.width < other.width if isinstance(other, DetectorConfig) else _kind(baseline) in ("cue", "objectness")
 
 
 def _kind(model: Model) -> str | None:

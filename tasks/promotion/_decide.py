@@ -1,4 +1,4 @@
-"""The promotion rule: a challenger must be better on new footage, and not worse on any.
+"""The promotion rule: a challenger must be shown to be no worse, and to replace a trained model it must be better.
 
 Each kind of footage gets a paired t-test over recordings. It is paired because scores vary far more between recordings
 than between two models on one. Its variance is moderated by a prior (Smyth, 2004), so one or two recordings can show a
@@ -7,7 +7,8 @@ large gain, and a few that agree by chance cannot show a small one.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import Literal
@@ -68,33 +69,33 @@ def _differences(evidence: Evidence, rule: GateRule) -> dict[Footage, Difference
 
 
 def decide(evidence: Evidence, rule: GateRule) -> Decision:
-    """Decide whether the challenger becomes the champion.
-
-    It must be better than a trained champion, and not worse than a bundled baseline or a slower kind of model.
-    """
+    """Decide whether the challenger becomes the champion, or whatever else ``Evidence.purpose`` names."""
+    facts = describe(evidence, rule)
+    if evidence.purpose == "upgrade":
+        harm = find_collapse(evidence, rule) or find_loss(evidence, rule)
+        is_replaced = bool(harm) or outcome_of(evidence, rule) == "worse"
+        return Decision(promote=is_replaced, reason=f"{facts}; {harm}" if harm else facts)
     if collapse := find_collapse(evidence, rule):
         advice = "if its masks are in fact correct, promote it with `gwm promote`"
         return Decision(promote=False, reason=f"the challenger has collapsed: {collapse}; {advice}")
-    if not evidence.has_champion:
-        return Decision(promote=True, reason="there is no champion yet")
     outcome = outcome_of(evidence, rule)
-    facts = describe(evidence, rule)
     if outcome == "worse" or not evidence.gains:
         return Decision(promote=False, reason=facts)
-    if loss := _find_large_loss(evidence, rule):
-        return Decision(promote=False, reason=f"{facts}; but {loss}")
-    if not evidence.challenges_trained:
+    if objection := find_loss(evidence, rule) or _find_doubt(evidence, rule):
+        return Decision(promote=False, reason=f"{facts}; but {objection}")
+    if evidence.purpose == "cameras":
+        return Decision(promote=True, reason=f"{facts}; for cameras, a champion only has to be no worse")
+    if not (evidence.has_champion and evidence.challenges_trained):
         return Decision(promote=True, reason=f"{facts}; a first model only has to be no worse")
-    num_held_out = len(evidence.gains) if evidence.held_out or evidence.benchmark else 0
-    if num_held_out < MIN_CLIPS:
+    if len(evidence.gains) < MIN_CLIPS or not (evidence.held_out or evidence.benchmark):
         advice = "ingest more footage with moving objects, name a benchmark, or decide with `gwm promote`"
         return Decision(promote=False, reason=f"{facts}; too few to compare, {MIN_CLIPS} must be held out: {advice}")
-    if evidence.is_faster and outcome != "better" and is_as_good(evidence, rule):
+    if evidence.is_faster and outcome != "better":
         return Decision(promote=True, reason=f"{facts}; at equal accuracy, the faster model wins")
     return Decision(promote=outcome == "better", reason=facts)
 
 
-def is_clear(evidence: Evidence, rule: GateRule) -> bool:
+def is_clear(evidence: Evidence, rule: GateRule, has_every_camera: bool = True) -> bool:
     """Return whether further clips would hardly change the outcome.
 
     Looking at a test several times raises its error rate, so an early look needs a far higher confidence (Haybittle,
@@ -103,26 +104,27 @@ def is_clear(evidence: Evidence, rule: GateRule) -> bool:
     strict = replace(rule, confidence=_EARLY_CONFIDENCE)
     outcome = outcome_of(evidence, strict)
     intervals = [each.interval for each in _differences(evidence, rule).values()]
-    is_safe = all(interval and interval[0] > -rule.max_camera_loss for interval in intervals)
+    is_safe = has_every_camera and all(interval and interval[0] > -rule.max_camera_loss for interval in intervals)
     return len(evidence.gains) >= MIN_CLIPS and (outcome == "worse" or (outcome == "better" and is_safe))
 
 
 def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
-    """Return whether a challenger was compared, and nothing speaks against it except a lack of gain."""
-    has_fault = find_collapse(evidence, rule) or _find_large_loss(evidence, rule)
-    return bool(evidence.gains) and not has_fault and outcome_of(evidence, rule) != "worse"
+    """Return whether a challenger is shown to be no worse: a loss is neither seen nor left possible."""
+    if not evidence.gains or outcome_of(evidence, rule) == "worse":
+        return False
+    return not (find_collapse(evidence, rule) or find_loss(evidence, rule) or _find_doubt(evidence, rule))
 
 
-def is_as_good(evidence: Evidence, rule: GateRule) -> bool:
-    """Return whether a challenger is no worse, and not behind on average either. A faster one then wins."""
-    return is_no_worse(evidence, rule) and fmean(evidence.gains) >= -rule.min_gain
+def is_better(evidence: Evidence, rule: GateRule) -> bool:
+    """Return whether a challenger gains, and nothing speaks against it."""
+    return outcome_of(evidence, rule) == "better" and is_no_worse(evidence, rule)
 
 
 def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) -> str:
     """Return the outcome with its numbers as a sentence. ``baseline`` replaces the name that the evidence implies."""
     outcome = outcome_of(evidence, rule)
     preposition = "from" if outcome == "no measurable difference" else "than"
-    verdict = f"{outcome} {preposition} {baseline or evidence.baseline}"
+    verdict = f"{outcome} {preposition} {baseline or evidence.baseline}{' on streams' * evidence.is_streamed}"
     if not evidence.gains:
         return f"{verdict}: no held-out frame shows a moving object, so ingest longer or other footage"
     differences = _differences(evidence, rule)
@@ -146,28 +148,69 @@ def _footage_of(evidence: Evidence, kind: Footage, num_recordings: int) -> str:
     return f"{'held-out' if evidence.held_out else 'training'} frames of {plural(num_clips, 'clip')}{recordings}"
 
 
-def _find_large_loss(evidence: Evidence, rule: GateRule) -> str | None:
-    """Describe a mean loss that is too large to risk, even if it is uncertain or other footage makes up for it."""
-    if evidence.benchmark:
+def _find_doubt(evidence: Evidence, rule: GateRule) -> str | None:
+    """Describe why a challenger that is not clearly better may be worse: a test of non-inferiority.
+
+    Gains are capped at the margin, so that one large gain cannot fail a model by widening its interval.
+    """
+    if outcome_of(evidence, rule) == "better":
         return None
-    for where, clips in _protected(evidence, rule).items():
-        gains = [evidence.gains_of(clip) for clip in clips]
-        for measure in dict.fromkeys(name for each in gains for name in each):
-            loss = -fmean(each[measure] for each in gains if measure in each)
-            if loss > rule.max_camera_loss:
-                return f"{measure} falls by {100 * loss:.1f} points on {where}, over {100 * rule.max_camera_loss:g}"
+    if not (evidence.held_out or evidence.benchmark):
+        return "on the frames of its training, only a clear gain counts"
+    gains = evidence.gains if evidence.benchmark else evidence.recording_gains(_compared(evidence))
+    if (mean := fmean(gains)) < -rule.min_gain:
+        return f"it is behind by {-100 * mean:.1f} points on average"
+    interval = paired_difference([min(gain, rule.margin) for gain in gains], rule).interval
+    if interval is None or interval[0] <= -rule.margin:
+        return f"a loss of {100 * rule.margin:g} points is not ruled out: add footage, or decide with `gwm promote`"
     return None
 
 
-def _protected(evidence: Evidence, rule: GateRule) -> dict[str, Sequence[MeasuredClip]]:
-    """Return the sets of clips on which a large loss prevents a promotion, by their descriptions."""
-    cameras = dict.fromkeys(clip.camera for clip in evidence.clips if clip.camera)
-    parts = {f"the camera {name}": [clip for clip in evidence.clips if clip.camera == name] for name in cameras}
-    if len(evidence.groups) > 1:
-        parts |= {f"the {kind}": clips for kind, clips in evidence.groups.items()}
-    enough = {where: clips for where, clips in parts.items() if len(clips) >= rule.min_veto_clips}
-    earlier = evidence.groups.get("earlier footage", [])
-    return {**enough, "the earlier footage": earlier, "average": evidence.clips}
+def find_loss(evidence: Evidence, rule: GateRule) -> str | None:
+    """Describe a loss that is too large to risk, even if other footage or the other measure makes up for it."""
+    for what, where, gains, limit in _guarded(evidence, rule):
+        if gains and (loss := -fmean(gains)) > limit:
+            return f"{what} falls by {100 * loss:.1f} points on {where}, over {100 * limit:g}"
+    return None
+
+
+def _guarded(evidence: Evidence, rule: GateRule) -> Iterator[tuple[str, str, list[float], float]]:
+    """Yield each measure and part of the footage that has a veto, with its gains and their largest mean loss.
+
+    A few frames of one clip vary by many points, so a small loss of a camera or recording must also be consistent.
+    """
+    if labelled := evidence.benchmark:
+        for name in sorted(labelled.challenger.keys() & labelled.champion.keys()):
+            gain = labelled.challenger[name] - labelled.champion[name]
+            yield "J", f"the sequence {name}", [gain], rule.max_recording_loss
+        return
+    clips = _compared(evidence)
+    scores = [(clip.challenger, clip.champion) for clip in clips if clip.champion]
+    objects = [a.objects - b.objects for a, b in scores if a.objects is not None and b.objects is not None]
+    yield "object F1", "average", objects, rule.max_camera_loss
+    yield MEASURES[evidence.reference], "average", [a.agreement - b.agreement for a, b in scores], rule.max_camera_loss
+    for kind, own in evidence.groups.items():
+        if kind == "earlier footage" or len(own) >= rule.min_veto_clips:
+            yield "the score", f"the {kind}", list(map(evidence.gain_of, own)), rule.max_camera_loss
+    for where, own in _cameras_and_recordings(clips):
+        gains = list(map(evidence.gain_of, own))
+        is_consistent = len(gains) >= rule.min_veto_clips and paired_difference(gains, rule).outcome == "worse"
+        yield "the score", where, gains, rule.max_camera_loss if is_consistent else rule.max_recording_loss
+
+
+def _cameras_and_recordings(clips: Sequence[MeasuredClip]) -> Iterator[tuple[str, list[MeasuredClip]]]:
+    cameras = defaultdict[str, list[MeasuredClip]](list)
+    recordings = defaultdict[object, list[MeasuredClip]](list)
+    for number, clip in enumerate(clips):
+        recordings[clip.recording or number].append(clip)
+        if clip.camera:
+            cameras[clip.camera].append(clip)
+    yield from ((f"the camera {name}", own) for name, own in cameras.items())
+    yield from ((f"the recording of {own[0].clip}", own) for own in recordings.values())
+
+
+def _compared(evidence: Evidence) -> list[MeasuredClip]:
+    return [clip for clip in evidence.clips if clip.champion]
 
 
 def find_collapse(evidence: Evidence, rule: GateRule) -> str | None:

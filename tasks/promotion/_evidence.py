@@ -14,6 +14,10 @@ Measure = Literal["quality", "teacher", "fit", "motion", "coherence"]
 Footage = Literal["new cameras", "new footage", "earlier footage"]
 """What a clip is to the champion. Without a champion that was trained on the dataset, all footage is new."""
 
+Purpose = Literal["champion", "cameras", "upgrade"]
+"""What a comparison decides: which model is the champion, which one the cameras follow, or whether a champion that runs
+inside the default pipeline stays after that has changed. In the last case, the champion has the challenger's place."""
+
 MEASURES: dict[Measure, str] = {
     "quality": "mask quality",
     "teacher": "IoU with teacher masks",
@@ -34,6 +38,8 @@ class MaskMeasures:
         full: Fraction of frames whose mask covers almost everything.
         instances: In old decisions, how well it detects the clip's objects in pasted crowds.
         objects: Its object F1; None in decisions before format 8.
+        precision, recall: Of its boxes; None if it has no box or there is no object, and before format 9.
+        objects_per_frame: The mean number of its boxes, which may exceed 1; None before format 9.
     """
 
     agreement: float
@@ -41,6 +47,9 @@ class MaskMeasures:
     full: float
     instances: float | None = None
     objects: float | None = None
+    precision: float | None = None
+    recall: float | None = None
+    objects_per_frame: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,7 +61,7 @@ class MeasuredClip:
         champion: The baseline, which may be a bundled model.
         likeness: IoU between the two models' foregrounds. It shows how much a promotion changes, and is not used in
             the decision.
-        camera: Set in old decisions, for the windows on which students were compared.
+        camera: Its name; None in the formats 6 to 8, unless students were compared.
         recording: The id of its video; None counts as a recording of its own.
     """
 
@@ -80,7 +89,7 @@ class Evidence:
     """All inputs of a decision.
 
     Attributes:
-        has_champion: False for a first model that is accepted whatever its score, because the user named its preset.
+        has_champion: False for the first model of a paper's preset, whose baseline does not take its place if it loses.
         clips: The clips that contain motion.
         held_out: Whether the clips were held out of training. A small dataset has too few, so all its clips are used;
             these reveal a collapsed model, but can not rank two models, since the challenger was trained on them.
@@ -91,7 +100,8 @@ class Evidence:
         champion_is_teacher: The baseline is the default pipeline.
         champion_is_bundled: The baseline is the bundled real-time model.
         is_stand_in: In old decisions, that baseline stands in for a trained champion.
-        is_faster: The challenger runs alone, and the trained model that it is compared with does not.
+        is_faster: The challenger is a detector, and the trained model that it is compared with is a head or wider.
+        is_streamed: Both models got the frames one at a time.
     """
 
     has_champion: bool
@@ -104,6 +114,8 @@ class Evidence:
     champion_is_bundled: bool = False
     is_stand_in: bool = False
     is_faster: bool = False
+    is_streamed: bool = False
+    purpose: Purpose = "champion"
 
     @property
     def challenges_trained(self) -> bool:
@@ -115,6 +127,8 @@ class Evidence:
         """What the challenger is compared with, in words."""
         if self.champion_is_teacher:
             return "the default pipeline"
+        if self.purpose == "cameras" and not self.champion_is_bundled:
+            return "the cameras' model"
         return "the bundled model" if self.champion_is_bundled and not self.benchmark else "the champion"
 
     @property
@@ -181,8 +195,11 @@ class GateRule:
         confidence: Of each bound of the interval.
         most_degenerate: Maximum fraction of empty or full masks on clips with motion.
         most_degenerate_anywhere: The same on arbitrary footage, where some empty masks may be correct.
-        max_camera_loss: The largest mean loss of a promoted model, in any measure, kind of footage or recorded camera.
-        min_veto_clips: A camera or a kind of new footage needs so many clips for such a loss to count.
+        max_camera_loss: The largest mean loss of a promoted model in either measure, on a kind of footage, and on a
+            camera or recording whose clips agree on it.
+        min_veto_clips: A camera, a recording or a kind of new footage needs so many clips for such a loss to count.
+        max_recording_loss: The largest loss on any camera or recording, however few clips it has.
+        margin: A model is no worse only if its interval rules out a loss of this size.
         prior_spread, prior_weight: The t-test pools the standard deviation of the recordings' gains with this one,
             which has so many degrees of freedom.
         min_gain: The smallest mean difference that counts. It also covers the bias of a label-free score.
@@ -199,6 +216,8 @@ class GateRule:
     min_veto_clips: int = 3
     prior_spread: float = 0.02
     prior_weight: int = 2
+    max_recording_loss: float = 0.25
+    margin: float = 0.03
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import io
 import itertools
+import re
 import zipfile
 import zlib
 from collections import defaultdict
@@ -14,6 +15,7 @@ from functools import cache
 from typing import NamedTuple
 
 import numpy as np
+import torch
 
 from model.masks import Ids, Image
 from model.metrics.quality import Masks
@@ -26,6 +28,7 @@ from tasks.dataset.keyframes import split_keyframes
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.windows import Window, camera_of, sample_windows
 from tasks.prediction import (
+    LiveSegmenter,
     LoadedPredictor,
     PredictorSpec,
     as_pseudo_label,
@@ -62,6 +65,8 @@ class Excerpt:
     frames: range
     scored: tuple[int, ...]
     footage: Footage = "new footage"
+    is_streamed: bool = False
+    """Whether a model gets the frames one at a time, as from a camera."""
 
     def __str__(self) -> str:
         return str(self.segmented)
@@ -78,9 +83,8 @@ class Excerpt:
 
     def masks_file(self, spec: PredictorSpec) -> Location:
         """Return where a predictor's masks of the scored frames are kept."""
-        return masks_file(
-            self.segmented, hashlib.sha256(repr((spec.digest, self.scored, self.tracked)).encode()).hexdigest()[:16]
-        )
+        request = (spec.digest, self.scored, self.tracked, self.is_streamed)
+        return masks_file(self.segmented, hashlib.sha256(repr(request).encode()).hexdigest()[:16])
 
     def read_images(self, frames: Sequence[int]) -> list[Image]:
         """Return frames by their index in the clip. One beyond an end of the clip is replaced by that end."""
@@ -89,8 +93,8 @@ class Excerpt:
         return [reader.read_image(0, frame).permute(1, 2, 0).contiguous().numpy() for frame in inside]
 
     def has_labels(self, key: str) -> bool:
-        """Return whether there are pseudo-labels with this key whose predictor saw the same frames."""
-        return self.frames == self.window.frames and with_retries(label_file(self.window, key).exists)
+        """Return whether the window has pseudo-labels with this key."""
+        return with_retries(label_file(self.window, key).exists)
 
     def read_labels(self, key: str) -> Segmented:
         """Return the masks and ids of the pseudo-labels with this key."""
@@ -159,7 +163,8 @@ def choose_excerpts(
 ) -> tuple[list[Excerpt], bool]:
     """Return the excerpts of a comparison, and whether their scored frames were held out of training.
 
-    The kinds of footage take turns, so that a little new footage is tested as well as much earlier footage.
+    The kinds of footage take turns, so that a little new footage is tested as well as much earlier footage. Each
+    camera gets an excerpt, even beyond the budget.
     """
     candidates, is_held_out = _candidates(plan, pins)
     frames_left = _BUDGET * plan.experiment.teacher.max_frames
@@ -171,7 +176,8 @@ def choose_excerpts(
     for each in _in_turns(candidates, kind_of):
         window, scorable = each
         num_of_kind = sum(other.footage == kind_of(each) for other in chosen)
-        is_wanted = frames_left > 0 or len(chosen) < MIN_EXCERPTS or num_of_kind < _MIN_OF_KIND
+        is_first_of_camera = all(other.window.camera != window.camera for other in chosen)
+        is_wanted = is_first_of_camera or frames_left > 0 or len(chosen) < MIN_EXCERPTS or num_of_kind < _MIN_OF_KIND
         is_covered = any(other.window.clip == window.clip and scorable.start in other.frames for other in chosen)
         if is_wanted and len(chosen) < max_excerpts and len(window.frames) > 1 and not is_covered:
             scored = spread(scorable, num_scored)
@@ -224,7 +230,7 @@ def _with_context(window: Window) -> range:
 
 
 def segment_excerpts(spec: PredictorSpec, excerpts: Sequence[Excerpt], settings: Settings) -> list[Segmented]:
-    """Segment each excerpt as ``gwm segment`` would, on the workers of the cluster if there is one.
+    """Segment each excerpt as ``gwm segment`` or a stream would, on the workers of the cluster if there is one.
 
     The masks are kept in the dataset, so a champion segments an excerpt in one night only.
     """
@@ -242,8 +248,36 @@ def segment_excerpts(spec: PredictorSpec, excerpts: Sequence[Excerpt], settings:
     missing = [each for each in excerpts if each.window.key not in results]
     is_brief = not settings.ray_address and sum(len(each.frames) for each in missing) < _MIN_POOL_FRAMES
     reads = {"the dataset": {each.window.dataset.uri for each in missing}}
-    map_items(spec, missing, _segment, take, settings, limit=0 if is_brief else None, reads=reads, purpose="the gate")
+    map_items(
+        spec,
+        missing,
+        _segment_or_stream,
+        take,
+        settings,
+        limit=0 if is_brief else None,
+        reads=reads,
+        purpose="the gate",
+    )
     return [results[each.window.key] for each in excerpts]
+
+
+def _segment_or_stream(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
+    return (_stream if excerpt.is_streamed else _segment)(model, excerpt)
+
+
+def _stream(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
+    clip = stored_clip(_reader(excerpt.window), 0, excerpt.frames)
+    stream = LiveSegmenter(model.predictor, clip.frame_rate or FRAME_RATE)
+    tracked = excerpt.tracked
+    masks = []
+    ids = []
+    for frame, each in zip(range(excerpt.frames.start, tracked[-1] + 1), clip.read(None), strict=False):
+        found = stream.update(each.image, None)
+        if frame in tracked:
+            ids.append(as_stored_ids(found.ids.astype(np.uint16)))
+        if frame in excerpt.scored:
+            masks.append(as_pseudo_label(torch.from_numpy(found.mask).float()) > 127)
+    return Segmented(masks=np.stack(masks), ids=ids)
 
 
 def _segment(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
@@ -254,10 +288,17 @@ def _segment(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
     with sharing_measurements(model, excerpt.segmented) as sharing:
         predictions = predict_clip(sharing.predictor, clip, only=tracked)
         for frame, (_, found) in zip(excerpt.tracked, predictions, strict=True):
-            ids.append(as_stored_ids(found))
+            ids.append(as_stored_ids(found.ids))
             if frame in excerpt.scored:
-                masks.append(as_pseudo_label(found) > 127)
+                masks.append(as_pseudo_label(found.soft_mask) > 127)
     return Segmented(masks=np.stack(masks), ids=ids)
+
+
+def camera_name(window: Window) -> str:
+    """Return a name that MLflow takes in a metric: the camera's folder, and a hash that tells namesakes apart."""
+    folders = [re.sub(r"\W+", "_", each) for each in window.camera[0].split("/") if "DATE" not in each]
+    digest = hashlib.sha256(repr(window.camera).encode()).hexdigest()
+    return f"{''.join(folders[-1:])[:40] or 'camera'}-{digest[:4]}"
 
 
 def _reader(window: Window) -> FrameReader:

@@ -1,4 +1,4 @@
-"""The rules of the record formats 1 to 5. They only replay old decisions, and must not change."""
+"""The rules of the record formats 1 to 8. They only replay old decisions, and must not change."""
 
 from __future__ import annotations
 
@@ -6,13 +6,49 @@ import random
 from collections.abc import Iterable, Sequence
 from statistics import fmean
 
-from tasks.promotion._decide import MIN_CLIPS, find_collapse
+from tasks.promotion._decide import MIN_CLIPS, describe, find_collapse, outcome_of
 from tasks.promotion._evidence import MEASURES, Decision, Evidence, GateRule, MeasuredClip
 from tasks.text import plural
 
 
+def former_t_test(evidence: Evidence, rule: GateRule) -> Decision:
+    """Decide by the rule of the formats 6 to 8, for which a challenger is no worse unless it is shown to be worse."""
+    if find_collapse(evidence, rule) or not evidence.has_champion:
+        return former_decision(evidence, rule)
+    outcome = outcome_of(evidence, rule)
+    facts = describe(evidence, rule)
+    if outcome == "worse" or not evidence.gains:
+        return Decision(promote=False, reason=facts)
+    if not evidence.benchmark and (loss := _find_large_loss(evidence, rule)):
+        return Decision(promote=False, reason=f"{facts}; but {loss}")
+    if not evidence.challenges_trained:
+        return Decision(promote=True, reason=f"{facts}; a first model only has to be no worse")
+    if len(evidence.gains) < MIN_CLIPS or not (evidence.held_out or evidence.benchmark):
+        advice = "ingest more footage with moving objects, name a benchmark, or decide with `gwm promote`"
+        return Decision(promote=False, reason=f"{facts}; too few to compare, {MIN_CLIPS} must be held out: {advice}")
+    if evidence.is_faster and outcome != "better" and fmean(evidence.gains) >= -rule.min_gain:
+        return Decision(promote=True, reason=f"{facts}; at equal accuracy, the faster model wins")
+    return Decision(promote=outcome == "better", reason=facts)
+
+
+def _find_large_loss(evidence: Evidence, rule: GateRule) -> str | None:
+    cameras = dict.fromkeys(clip.camera for clip in evidence.clips if clip.camera)
+    parts = {f"the camera {name}": [clip for clip in evidence.clips if clip.camera == name] for name in cameras}
+    if len(evidence.groups) > 1:
+        parts |= {f"the {kind}": clips for kind, clips in evidence.groups.items()}
+    parts = {where: clips for where, clips in parts.items() if len(clips) >= rule.min_veto_clips}
+    parts |= {"the earlier footage": evidence.groups.get("earlier footage", []), "average": list(evidence.clips)}
+    for where, clips in parts.items():
+        gains = [evidence.gains_of(clip) for clip in clips]
+        for measure in dict.fromkeys(name for each in gains for name in each):
+            loss = -fmean(each[measure] for each in gains if measure in each)
+            if loss > rule.max_camera_loss:
+                return f"{measure} falls by {100 * loss:.1f} points on {where}, over {100 * rule.max_camera_loss:g}"
+    return None
+
+
 def former_decision(evidence: Evidence, rule: GateRule) -> Decision:
-    """Decide whether the challenger becomes the champion. A tie or too little data keeps the champion."""
+    """Decide by the rule of the formats 1 to 5. A tie or too little data keeps the champion."""
     collapse = find_collapse(evidence, rule)
     if collapse is not None:
         advice = "if its masks are in fact correct, promote it with `gwm promote`"

@@ -18,6 +18,7 @@ from tasks.errors import DatasetError, InputError
 from tasks.promotion._decide import decide, is_no_worse
 from tasks.promotion._evidence import Decision, Evidence, GateRule
 from tasks.promotion._former import former_decisions
+from tasks.promotion._metrics import log_measures
 from tasks.promotion._record import FORMAT, DecisionRecord, Kind
 from tasks.registry import (
     CHAMPION,
@@ -34,6 +35,8 @@ from tasks.registry import (
     open_run,
     set_alias,
 )
+from tasks.registry._internal import find_damage
+from tasks.registry.cameras import CAMERAS, point_cameras
 from tasks.release import stamped, unstamped
 from tasks.settings import Settings
 from tasks.storage import location
@@ -63,7 +66,14 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
     else:
         record = _read(run)
     run.set_tags({MODEL_TAG: record.model, "mlflow.note.content": record.reason})
-    if record.promoted:
+    if record.evidence:
+        log_measures(run, record.evidence)
+    if record.kind == "cameras":
+        if record.promoted:
+            point_cameras(settings, record.model, record.challenger)
+    elif record.promoted:
+        if record.kind == "rollback":
+            _roll_back_cameras(record, settings)
         if record.champion is not None:
             set_alias(settings, name=record.model, alias=PREVIOUS, version=_number(record.champion))
         set_alias(settings, name=record.model, alias=CHAMPION, version=_number(record.challenger))
@@ -74,6 +84,17 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
         set_alias(settings, name=record.model, alias=CHAMPION, version=bundled.version)
     run.set_status("FINISHED")
     return record
+
+
+def _roll_back_cameras(rollback: DecisionRecord, settings: Settings) -> None:
+    """Take the cameras off the champion that is rolled back, or give them the restored one if they followed it."""
+    moves = (each for each in _decisions(rollback.model, settings) if each.kind == "cameras" and each.promoted)
+    before = {each.challenger: each.champion for each in moves}
+    followed = find_alias(settings, name=rollback.model, alias=CAMERAS)
+    if rollback.challenger in before:
+        point_cameras(settings, rollback.model, rollback.challenger)
+    elif followed and followed.reference == rollback.champion:
+        point_cameras(settings, rollback.model, before.get(followed.reference))
 
 
 def can_register_baseline(evidence: Evidence, settings: Settings) -> bool:
@@ -134,10 +155,11 @@ def trained_state(model: RegisteredModel, dataset: DatasetSnapshot, settings: Se
 
 
 def runner_up(name: str, champion: str, settings: Settings) -> str | None:
-    """Return the latest challenger of this champion that was rejected without being worse, if it still exists."""
+    """Return the latest rejected challenger of this champion that was shown to be no worse, if it still exists."""
     present = {version.reference for version in list_models(settings, name=name)}
-    for record in takewhile(lambda record: not record.promoted, _decisions(name, settings)):
-        is_candidate = record.champion == champion and record.challenger in present
+    records = (record for record in _decisions(name, settings) if record.kind != "cameras")
+    for record in takewhile(lambda record: not record.promoted, records):
+        is_candidate = record.kind == "gate" and record.champion == champion and record.challenger in present
         if is_candidate and record.evidence and is_no_worse(record.evidence, GateRule()):
             return record.challenger
     return None
@@ -162,7 +184,8 @@ def _decisions(name: str, settings: Settings) -> list[DecisionRecord]:
 def _read(run: TrackedRun) -> DecisionRecord:
     stored = run.read_json(RECORD_FILE) or {}
     record = unstamped(stored, f"decision {run.run_id}", known=FORMAT) | {"format": stored.get("format", 1)}
-    return DecisionRecord.model_validate({**record, "dataset_content": run.tags().get(_CONTENT_TAG)})
+    beside = {"dataset_content": run.tags().get(_CONTENT_TAG), "release": stored.get("release")}
+    return DecisionRecord.model_validate(record | beside)
 
 
 def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:
@@ -171,7 +194,7 @@ def promote(reference: str, reason: str, settings: Settings) -> DecisionRecord:
     champion = find_alias(settings, name=chosen.name, alias=CHAMPION)
     if champion == chosen:
         raise InputError(f"{chosen.reference} is the champion already: name another version")
-    return apply_decision(_manual_record("by hand", chosen, champion, reason), settings)
+    return apply_decision(_manual_record("by hand", chosen, champion, reason, settings), settings)
 
 
 def roll_back(name: str, reason: str, settings: Settings) -> DecisionRecord:
@@ -188,7 +211,7 @@ def roll_back(name: str, reason: str, settings: Settings) -> DecisionRecord:
         raise InputError(
             f"{name!r} had no champion before this one: see `gwm decisions {name}`, or name a version by `gwm promote`"
         )
-    return apply_decision(_manual_record("rollback", previous, champion, reason), settings)
+    return apply_decision(_manual_record("rollback", previous, champion, reason, settings), settings)
 
 
 def delete_rejected_versions(name: str, settings: Settings) -> None:
@@ -236,8 +259,10 @@ def promote_if_first(
 
 
 def _manual_record(
-    kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str
+    kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str, settings: Settings
 ) -> DecisionRecord:
+    if damage := find_damage(chosen.reference, settings):
+        raise InputError(f"{damage}: restore them from a backup, or name another version with `gwm promote`")
     return DecisionRecord(
         key=uuid.uuid4().hex,
         kind=kind,

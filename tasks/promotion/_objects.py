@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import cached_property, reduce
 from itertools import combinations
+from typing import NamedTuple
 
 import numpy as np
 from scipy.sparse.csgraph import connected_components
@@ -39,6 +40,17 @@ _MAX_DIVERGENCE = 1.0
 _DRIFT = 0.2  # of their travel, because an animal bends and turns on its way
 
 
+class ObjectScores(NamedTuple):
+    """A model's boxes against the reference. Precision is None without a judged box, and recall without an object."""
+
+    f1: float
+    """Without any object, the fraction of the frames without a false box."""
+    precision: float | None
+    recall: float | None
+    per_frame: float
+    """The mean number of the model's boxes."""
+
+
 class ObjectScoring:
     """Scores models in the frames of ``motion``. All ids are given by frame, for the same frames across a window."""
 
@@ -46,8 +58,8 @@ class ObjectScoring:
         self._motion = motion
         self._ids = teacher
 
-    def scores(self, *models: Mapping[int, Ids]) -> list[float]:
-        """Return the F1 of each model. Without any object, it is the fraction of the frames without a false box."""
+    def scores(self, *models: Mapping[int, Ids]) -> list[ObjectScores]:
+        """Return the scores of each model, against the reference that they and the teacher make up together."""
         footage = self._motion.footage
         found = list(map(self._tracks, models))
         regions = tracks_in(resize_nearest(each, footage.size) for each in self._ids.values())
@@ -60,7 +72,7 @@ class ObjectScoring:
 
         verified = [list(filter(is_verified, tracks)) for tracks in found]
         references = {frame: pooled_objects(self._teacher, verified, frame) for frame in self._motion.frames}
-        return [_f1(tracks, [is_alone(each, is_near) for each in tracks], references) for tracks in found]
+        return [_scores(tracks, [is_alone(each, is_near) for each in tracks], references) for tracks in found]
 
     @cached_property
     def _teacher(self) -> list[Track]:
@@ -126,8 +138,8 @@ def _move_as_one(first: Track, second: Track) -> bool:
     return travel_px(offsets) <= min(_MIN_DIVERGENCE * size + _DRIFT * travel_px(first), _MAX_DIVERGENCE * size)
 
 
-def _f1(tracks: Sequence[Track], are_alone: Sequence[bool], references: Mapping[int, Boxes]) -> float:
-    num_true = 0
+def _scores(tracks: Sequence[Track], are_alone: Sequence[bool], references: Mapping[int, Boxes]) -> ObjectScores:
+    num_true = num_boxes = 0
     nums_false = []
     for frame, objects in references.items():
         boxes = _boxes(tracks, frame)
@@ -137,10 +149,16 @@ def _f1(tracks: Sequence[Track], are_alone: Sequence[bool], references: Mapping[
         is_false |= _holders(boxes, objects) >= 0
         is_false[list(matches)] = False
         num_true += len(matches)
+        num_boxes += len(boxes)
         nums_false.append(int(is_false.sum()))
-    if not (num_objects := sum(map(len, references.values()))):
-        return nums_false.count(0) / len(nums_false)
-    return 2 * num_true / (num_objects + num_true + sum(nums_false))
+    num_objects = sum(map(len, references.values()))
+    num_judged = num_true + sum(nums_false)
+    return ObjectScores(
+        f1=2 * num_true / (num_objects + num_judged) if num_objects else nums_false.count(0) / len(references),
+        precision=num_true / num_judged if num_judged else None,
+        recall=num_true / num_objects if num_objects else None,
+        per_frame=num_boxes / len(references),
+    )
 
 
 def _boxes(tracks: Sequence[Track], frame: int) -> Boxes:

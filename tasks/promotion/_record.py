@@ -11,12 +11,12 @@ from pydantic import BaseModel, ConfigDict, Field
 from tasks.dataset import DatasetPin, DatasetSnapshot, earlier_state
 from tasks.promotion._decide import decide
 from tasks.promotion._evidence import Decision, Evidence, GateRule
-from tasks.promotion._former_rule import former_decision
+from tasks.promotion._former_rule import former_decision, former_t_test
 
-Kind = Literal["first model", "gate", "by hand", "rollback"]
-"""What made the decision: the rule for a name's first model, the promotion gate, or a user."""
+Kind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade"]
+"""What made the decision: the rule for a name's first model, the promotion gate, a user, or another ``Purpose``."""
 
-FORMAT: Final = 8
+FORMAT: Final = 9
 
 
 class DecisionRecord(BaseModel):
@@ -26,7 +26,8 @@ class DecisionRecord(BaseModel):
         key: Idempotency key; a decision is applied once.
         challenger: ``models:/NAME/VERSION`` of the candidate.
         champion: The champion before the decision; None for the first model.
-        promoted: Whether the challenger became the champion.
+        promoted: Whether the challenger became the champion. Of the kind ``cameras``, both refer to their model.
+        release: The version that made a stored decision.
         dataset: The challenger's training dataset, at ``dataset_version``; None for manual decisions.
         dataset_content: ``DatasetPin.content``. It is stored as a tag of the run.
         evidence: The gate's inputs, judged by ``rule``; None for manual decisions.
@@ -34,7 +35,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4, 5, 6, 7, 8] = FORMAT
+    format: Literal[1, 2, 3, 4, 5, 6, 7, 8, 9] = FORMAT
     key: str
     kind: Kind
     model: str
@@ -46,6 +47,7 @@ class DecisionRecord(BaseModel):
     dataset: str | None = None
     dataset_version: int | None = None
     dataset_content: str | None = Field(default=None, exclude=True)
+    release: str | None = Field(default=None, exclude=True)
     evidence: Evidence | None = None
     rule: GateRule | None = None
 
@@ -66,5 +68,6 @@ class DecisionRecord(BaseModel):
             return None
         if self.format < 6:
             return former_decision(self.evidence, self.rule)
-        rule = replace(self.rule, min_veto_clips=1, prior_weight=0) if self.format == 6 else self.rule
-        return decide(self.evidence, rule)
+        if self.format == 6:
+            return former_t_test(self.evidence, replace(self.rule, min_veto_clips=1, prior_weight=0))
+        return (former_t_test if self.format < 9 else decide)(self.evidence, self.rule)

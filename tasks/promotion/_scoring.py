@@ -14,7 +14,7 @@ from model.video._internal import Footage
 from tasks.promotion._cues import MIN_AREA, CueExtractor, score_masks
 from tasks.promotion._evidence import MaskMeasures, MeasuredClip
 from tasks.promotion._excerpts import Excerpt, Segmented
-from tasks.promotion._objects import MAX_PIXELS, ObjectScoring
+from tasks.promotion._objects import MAX_PIXELS, ObjectScores, ObjectScoring
 from tasks.training._internal import Motion, read_footage
 
 MAX_AREA = 0.8
@@ -51,16 +51,22 @@ class Scoring:
         own, other = self._objects.scores(self._by_frame(challenger), self._by_frame(baseline))
         return MeasuredClip(
             clip="",
-            challenger=replace(self._masks_of(challenger), objects=own),
-            champion=replace(self._masks_of(baseline), objects=other),
+            challenger=self._measures_of(challenger, own),
+            champion=self._measures_of(baseline, other),
             rectangle=self._rectangle,
             likeness=agreement(challenger.masks, baseline.masks),
         )
 
-    def _masks_of(self, found: Segmented) -> MaskMeasures:
+    def _measures_of(self, found: Segmented, objects: ObjectScores) -> MaskMeasures:
         if found not in self._measures:
             self._measures[found] = self._measure(found.masks)
-        return self._measures[found]
+        return replace(
+            self._measures[found],
+            objects=objects.f1,
+            precision=objects.precision,
+            recall=objects.recall,
+            objects_per_frame=objects.per_frame,
+        )
 
     def _by_frame(self, found: Segmented) -> dict[int, Ids]:
         return dict(zip(self._tracked, found.ids, strict=True))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import shlex
 from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import NamedTuple
@@ -12,10 +13,11 @@ from pydantic import TypeAdapter
 from tasks.dataset import DatasetSnapshot, open_dataset
 from tasks.errors import ConfigError, StorageError
 from tasks.promotion._compare import ComparedClip, Comparison, Model, OnProgress
-from tasks.promotion._decide import Outcome, describe, find_collapse, outcome_of
+from tasks.promotion._decide import Outcome, describe, find_collapse, find_loss, is_better, outcome_of
 from tasks.promotion._evidence import BenchmarkScores, Evidence, GateRule
 from tasks.promotion._excerpts import Known
 from tasks.promotion._ledger import trained_state
+from tasks.promotion._metrics import log_measures, measures_by_camera
 from tasks.promotion._pictures import ADDED, REMOVED, single_image_rows, video_rows
 from tasks.registry import find_version, list_models, load_model, open_run, read_model_files, resolve_model
 from tasks.settings import Settings
@@ -26,7 +28,7 @@ from tasks.visualisation.pages import render, scatter
 logger = logging.getLogger(__name__)
 
 _RECORD = "verdict"
-_FORMAT = 3
+_FORMAT = 4
 _PAGE = "training.html"
 _FRAMES_TAG = "gwm.dataset_frames"
 _GAIN_TAG = "gwm.gain_over_baseline"
@@ -132,12 +134,12 @@ def read_verdict(result: TrainingResult) -> Verdict | None:
 def _conclude(evidence: Evidence, page: str) -> Verdict:
     rule = GateRule()
     outcome = outcome_of(evidence, rule)
-    has_paid = outcome == "better"
     sentence = describe(evidence, rule)
     if collapse := find_collapse(evidence, rule):
-        has_paid = False
         sentence += f". The model has collapsed: {collapse}"
-    return Verdict(has_paid=has_paid, sentence=sentence, page=page, evidence=evidence, outcome=outcome)
+    elif outcome != "worse" and (loss := find_loss(evidence, rule)):
+        sentence += f"; but {loss}"
+    return Verdict(has_paid=is_better(evidence, rule), sentence=sentence, page=page, evidence=evidence, outcome=outcome)
 
 
 def _write_page(
@@ -158,15 +160,27 @@ def _write_page(
         title=f"Training of {result.registered_as or comparison.challenger.experiment.name}",
         verdict=verdict,
         choice=result._choice,
+        warning=comparison.warning,
+        num_trained_recordings=comparison.num_trained_recordings(clips),
+        num_recordings=len({clip.measured.recording for clip in clips}),
+        measures=measures_by_camera(verdict.evidence),
+        has_head=bool(result._choice or head),
         min_gain=100 * GateRule().min_gain,
         videos=video_rows(clips, verdict.evidence),
         single_images=single_image_rows(comparison, clips, baseline or head),
         before_training="the bundled head" if head else verdict.evidence.baseline,
         colours={"added": ADDED, "removed": REMOVED},
         plot=versions and scatter(versions, x_label="frames in the dataset", zero_label="its baseline"),
-        model=result.reference or result.model_uri,
+        command=_segment_command(result, settings),
     )
     location(verdict.page).write_bytes(page.encode())
+
+
+def _segment_command(result: TrainingResult, settings: Settings) -> str:
+    """A registered model is found only in the home folder of its training."""
+    command = shlex.join(["gwm", "segment", "VIDEO", "--model", result.reference or result.model_uri])
+    needs_home = result.reference and "home" in settings.model_fields_set and not settings.mlflow_tracking_uri
+    return f"GWM_HOME={shlex.quote(str(settings.home_path))} {command}" if needs_home else command
 
 
 def _upload(verdict: Verdict, run_id: str, settings: Settings) -> None:
@@ -179,6 +193,8 @@ def _upload(verdict: Verdict, run_id: str, settings: Settings) -> None:
         record = open_run(settings, run_id)
         record.log_file(f"report/{_PAGE}", location(verdict.page).read_bytes())
         record.set_tags(tags)
+        if verdict.evidence:
+            log_measures(record, verdict.evidence)
     except (StorageError, ConfigError) as error:
         logger.warning("the training's page is not in MLflow; run the command again: %s", error)
 

@@ -134,8 +134,10 @@ def test_a_model_is_trained_scored_and_used(
 ) -> None:
     trained = train_gwm(ingested[0], "debug", overrides=LEARNING, register_as="tiny")
     assert (trained["registered"], trained["steps"]) == ("models:/tiny/1", NUM_STEPS)
-    assert trained["decision"] == "promoted: there is no champion yet"
-    assert [event["event"] for event in events_about("model.tiny")] == ["model.promoted"]
+    assert trained["decision"].startswith("not promoted")  # this U-Net is behind the default pipeline
+    assert [event["event"] for event in events_about("model.tiny")] == ["model.kept"]
+    assert find_champion.fn("tiny") is None
+    promote(trained["registered"], "to use it", load_settings())
     assert find_champion.fn("tiny") == "models:/tiny/1"
 
     scores = evaluate_model(
@@ -173,7 +175,7 @@ def test_a_collapsed_model_scores_low_and_is_promoted_only_by_hand(
     trained = train_gwm(ingested[0], "debug", register_as="collapsed")
     (decision,) = read_decisions("collapsed", load_settings())
     assert "100% of its masks are empty or full" in decision.reason  # after six steps
-    assert trained["decision"] == f"not promoted: {decision.reason}"
+    assert trained["decision"] == f"not promoted: {decision.reason}. So models:/collapsed/1 has no alias"
     assert [event["event"] for event in events_about("model.collapsed")] == ["model.kept"]
     assert find_champion.fn("collapsed") is None
     promote(trained["registered"], "to score it", load_settings())

@@ -89,6 +89,8 @@ def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, mo
     run = open_run(settings, result["mlflow_run"])
     metrics = run._client.get_run(version.run_id).data.metrics
     assert metrics["train/loss"] == metrics["detector/train/loss"] != metrics["head/train/loss"]
+    assert metrics["gate/model/objects_per_frame"] == len(RADII)
+    assert metrics["gate/model/recall"] > metrics["gate/baseline/recall"]
     assert run.tags()["gwm.choice"] == result["choice"]
     for reference, method in (("", "gwm_cue"), ("/detector", "detector")):
         folder = location(resolve_model(f"runs:/{run.run_id}{reference}", settings))
@@ -100,7 +102,9 @@ def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, mo
     assert len(known.objects) == len(RADII)
     again = train_gwm(dataset, overrides=overrides, register_as="balls", training_id=None)
     assert (again["registered"], again["already_finished"]) == (result["registered"], True)
-    assert len(read_decisions("balls", settings)) == 1
+    on_streams, _ = read_decisions("balls", settings)
+    assert (on_streams.kind, on_streams.evidence.is_streamed) == ("cameras", True)
+    assert ("cameras" in version.aliases) == on_streams.promoted
     head, detector = presets_of(dataset, champion=version.reference)
     assert (head.name, detector.optimisation.num_steps) == ("gwm", 1200)
     assert load_model(str(resolve_model(champion, settings))).experiment.name == "detector"

@@ -14,7 +14,7 @@ from tasks.segmentation.provenance import read_chunk
 from tests.tasks.support.two_squares import segmented, write_video
 
 
-@pytest.mark.parametrize("place", ["/home/ann/a.mp4", "../ann/model", "file:///ann/m", "zip://in/a.mp4::/ann/b.zip"])
+@pytest.mark.parametrize("place", ["/data/ann/a.mp4", "../ann/model", "file:///ann/m", "zip://in/a.mp4::/ann/b.zip"])
 def test_a_folder_is_hidden_and_only_its_home_restores_it(place):
     hidden = hide_path(place)
     assert "ann" not in hidden
@@ -29,9 +29,9 @@ def test_other_places_stay(place):
 
 
 def test_a_message_loses_its_folders():
-    message = "/home/ann lee/a.mp4 leads to /srv/nas/b.mp4, out of /home/ann lee; see https://a.test/b/c"
+    message = "/data/ann lee/a.mp4 leads to /srv/nas/b.mp4, out of /data/ann lee; see https://a.test/b/c"
     expected = ".../a.mp4 leads to .../b.mp4, out of .../; see https://a.test/b/c"
-    assert without_folders(message, "/home/ann lee/a.mp4") == expected
+    assert without_folders(message, "/data/ann lee/a.mp4") == expected
 
 
 def test_no_file_of_a_result_names_a_folder(tmp_path, monkeypatch):

@@ -50,7 +50,6 @@ class FineTuning(nn.Module):
         super().__init__()
         self.student = student
         self._material = material
-        self._is_last_step = False
 
     def batches(
         self, config: OptimisationConfig, start_step: int, rank: int = 0, world_size: int = 1
@@ -65,12 +64,11 @@ class FineTuning(nn.Module):
         is_video = torch.arange(size) < min(round(fraction * size), size - (fraction < 1 < size))
         for step in range(start_step, config.num_steps):
             seeds = torch.from_numpy(np.random.default_rng((config.seed, step)).integers(2**62, size=size))
-            batch = {"seed": seeds, "is_video": is_video, "is_last": torch.full((size,), step == config.num_steps - 1)}
+            batch = {"seed": seeds, "is_video": is_video}
             yield step, {name: each[rank::world_size] for name, each in batch.items()}
 
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the loss of the foreground network, plus that of the student's own instance network."""
-        self._is_last_step = "is_last" in batch and bool(batch["is_last"][0])
         pixels = self._foreground_loss(batch)
         network = self.student.instances
         if network is None:
@@ -117,11 +115,14 @@ class FineTuning(nn.Module):
         return LossTerms(total=torch.stack([each.total for each in losses]).mean(), parts=parts)
 
     def after_step(self) -> None:
-        """Forward the hook to the student. After the last step, apply ``bundled_fraction``."""
+        """Forward the hook to the student."""
         self.student.after_step()
+
+    def finish(self) -> None:
+        """Apply ``bundled_fraction``."""
         network = self.student.instances
         fraction = self.student.config.bundled_fraction
-        if self._is_last_step and network and fraction:
+        if network and fraction:
             bundled = load_state_dict(INSTANCE_NETWORK)
             for name, weight in network.named_parameters():
                 weight.detach().lerp_(bundled.get(name, weight.detach()).to(weight), fraction)

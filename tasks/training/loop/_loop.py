@@ -101,6 +101,8 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
             outcome = train_step(network, batch, optimiser, config, step=step, rank=worker.rank, device=worker.device)
             skips.count(outcome, step)
             recorder.add(outcome, skips)
+            if step + 1 == config.num_steps:
+                feed.finish()
             if worker.rank == 0:
                 writer.after_step(step + 1)
 
@@ -113,6 +115,8 @@ class _Feed(NamedTuple):
     draw: Callable[[], Image | None]
     teacher: Method | None = None
     """An earlier state of the method that makes its labels, and is checkpointed with it."""
+    finish: Callable[[], None] = lambda: None
+    """Completes the method after its last step, even if that was skipped, and before its last checkpoint."""
 
 
 def _feed(
@@ -128,7 +132,7 @@ def _feed(
     if plan.episodes:
         tuning = plan.episodes(job.datasets, method)
         batches = tuning.batches(config, start, worker.rank, worker.world_size)
-        return _Feed(tuning, batches, tuning.picture, tuning.labeller)
+        return _Feed(tuning, batches, tuning.picture, tuning.labeller, tuning.finish)
     objective = Objective(refinement or method, plan.mask_terms(method))
     reader = plan.pairs(job.datasets)
     loader = TrainingLoader(

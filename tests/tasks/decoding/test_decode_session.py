@@ -167,7 +167,7 @@ def test_footage_is_not_blamed_for_a_machine_without_memory(long_video: Path, mo
 
 def test_an_image_file_beyond_its_limit_is_rejected(tmp_path: Path) -> None:
     Image.new("RGB", (64, 48)).save(tmp_path / "a.bmp")
-    with pytest.raises(FootageError, match=r"too_large: a.bmp has 1001 bytes.*GWM_DECODE_MAX_IMAGE_BYTES"):
+    with pytest.raises(FootageError, match=r"too_large: a.bmp has 9270 bytes.*GWM_DECODE_MAX_IMAGE_BYTES"):
         list(iterate_frames(clip_of(tmp_path / "a.bmp"), limits=DecodeLimits(max_image_bytes=1000)))
 
 

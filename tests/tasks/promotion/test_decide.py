@@ -68,12 +68,76 @@ def with_objects(evidence, gain):
 def test_a_comparison_stops_early_only_if_further_clips_would_hardly_change_it():
     assert is_clear(gains(*[0.1] * 8), RULE)
     assert is_clear(gains(*[-0.1] * 8), RULE)
+    assert not is_clear(gains(*[0.1] * 8), RULE, has_every_camera=False)
     assert not is_clear(of_kinds([0.3] * 4, [0.05, -0.05, 0.05, -0.05]), RULE)  # the earlier footage may be worse
     trials = np.random.default_rng(0).normal(0, 0.05, (300, 32)).tolist()
     assert np.mean([any(is_clear(gains(*each[:count]), RULE) for count in (8, 16, 32)) for each in trials]) < 0.05
 
 
 LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8), champion=dict.fromkeys("abcde", 0.7))
+
+
+RECORD = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
+FIRST = {"champion_is_teacher": True}
+
+
+def on_camera(evidence, count, **fields):
+    """Give the last clips one camera or recording."""
+    clips = evidence.clips
+    return replace(evidence, clips=(*clips[:-count], *(replace(clip, **fields) for clip in clips[-count:])))
+
+
+@pytest.mark.parametrize(
+    ("evidence", "promote", "reason"),
+    [
+        (gains(*[0.1] * 5), True, "better than the champion: mask quality +10.00 points (90% interval +9.00 to"),
+        (gains(*[-0.015] * 5), False, "worse than the champion"),
+        (of_kinds([0.3] * 2, [0] * 8), True, "2 clips of new footage, and +0.00 points"),
+        (of_kinds([0] * 5, [0.1] * 5), False, "no measurable difference"),
+        (of_kinds([0.3] * 5, [-0.03]), False, "falls by 3.0 points on the earlier footage"),
+        (of_kinds([0.1] * 6, [0.1] * 5 + [-0.55]), False, "falls by 55.0 points on the recording of 11"),
+        (gains(*[0.2] * 30, -0.26), False, "falls by 26.0 points on the recording of 30"),
+        (gains(*[0.2] * 30, -0.1), True, "better than the champion"),
+        (on_camera(gains(*[0.2] * 20, *[-0.04] * 3), 3, camera="gate"), False, "4.0 points on the camera gate"),
+        (on_camera(gains(*[0.2] * 20, *[-0.04] * 3), 3, recording="a"), False, "4.0 points on the recording of 20"),
+        (on_camera(gains(*[0.2] * 20, 0.1, -0.2, 0), 3, camera="gate"), True, "better than the champion"),
+        (with_objects(gains(*[-0.05] * 5), 0.25), False, "mask quality falls by 5.0 points on average"),
+        (with_objects(gains(*[0.25] * 5), -0.05), False, "object F1 falls by 5.0 points on average"),
+        (with_objects(gains(*[-0.01] * 5), 0.25), True, "object F1 and mask quality +12.00"),
+        (gains(*[0.1] * 4), False, "too few to compare"),
+        (gains(*[-0.1] * 5, benchmark=LABELLED, held_out=False), True, "J on davis16 +10.00"),
+        (
+            gains(0, benchmark=replace(LABELLED, champion={**dict.fromkeys("abcd", 0.1), "e": 1.1})),
+            False,
+            "J falls by 30.0 points on the sequence e",
+        ),
+        (gains(-0.019, **FIRST), False, "behind by 1.9 points"),
+        (gains(0.01, **FIRST), False, "a loss of 3 points is not ruled out"),
+        (gains(0.1, **FIRST), True, "better than the default pipeline"),
+        (gains(0.15, -0.15, 0.1, -0.1, **FIRST), False, "a loss of 3 points is not ruled out"),
+        (gains(0.01, 0, -0.01, 0, **FIRST), True, "a first model only has to be no worse"),
+        (gains(0.4, 0, -0.01, 0, **FIRST), True, "a first model only has to be no worse"),
+        (gains(*[0] * 9, held_out=False, **FIRST), False, "only a clear gain counts"),
+        (gains(**FIRST), False, "no held-out frame shows a moving object"),
+        (gains(-0.3, -0.3, has_champion=False, **FIRST), False, "worse than the default pipeline"),
+        (gains(0.3, 0.3, has_champion=False, **FIRST), True, "better than the default pipeline"),
+        (gains(has_champion=False, degenerate=1.0), False, "100% of its masks are empty or full"),
+        (gains(*[0.001] * 5, is_faster=True), True, "at equal accuracy, the faster model wins"),
+        (gains(-0.1, 0.1, 0, 0, 0, is_faster=True), False, "not ruled out"),
+        (gains(0, 0, 0, purpose="cameras", is_streamed=True), True, "from the cameras' model on streams"),
+        (gains(0.1, 0.1, 0.1, -0.3, purpose="cameras"), False, "falls by 30.0 points"),
+        (gains(0.01, purpose="upgrade", **FIRST), False, "no measurable difference"),
+        (gains(purpose="upgrade", **FIRST), False, "no held-out frame"),
+        (gains(-0.1, -0.05, purpose="upgrade", **FIRST), True, "falls by 7.5 points on average"),
+    ],
+)
+def test_decisions_and_their_replay(evidence, promote, reason):
+    decision = decide(evidence, RULE)
+    assert decision.promote is promote
+    assert reason in decision.reason
+    stored = DecisionRecord(**RECORD, promoted=promote, evidence=evidence, rule=RULE).stored()
+    assert stored["format"] == 9
+    assert DecisionRecord.model_validate(stored).replayed() == decision
 
 
 @pytest.mark.parametrize(
@@ -115,11 +179,7 @@ LABELLED = BenchmarkScores(name="davis16", challenger=dict.fromkeys("abcde", 0.8
         (students(*[(0, 0.1)] * 5, is_stand_in=True), True, "better than the bundled model"),
     ],
 )
-def test_decisions_and_their_replay(evidence, promote, reason):
-    decision = decide(evidence, RULE)
+def test_decisions_of_format_8_keep_their_rule(evidence, promote, reason):
+    decision = DecisionRecord(**RECORD, format=8, promoted=promote, evidence=evidence, rule=RULE).replayed()
     assert decision.promote is promote
     assert reason in decision.reason
-    fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
-    stored = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE).stored()
-    assert stored["format"] == 8
-    assert DecisionRecord.model_validate(stored).replayed() == decision

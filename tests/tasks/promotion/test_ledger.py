@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,6 @@ from tasks.errors import InputError, StorageError
 from tasks.promotion import (
     Decision,
     DecisionRecord,
-    Evidence,
     apply_decision,
     delete_rejected_versions,
     promote,
@@ -21,16 +21,19 @@ from tasks.promotion import (
 )
 from tasks.promotion import _ledger as ledger
 from tasks.registry import CHAMPION, PREVIOUS, list_models
+from tasks.registry._internal import find_damage
+from tasks.registry.cameras import CAMERAS
 from tasks.settings import Settings
-from tests.tasks.promotion.test_decide import gains
+from tests.tasks.promotion.test_decide import gains, on_camera
 from tests.tasks.support.training_data import local_settings
 
 
 @pytest.fixture
-def settings(tmp_path: Path) -> Settings:
+def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     """An MLflow with three versions of a model, without files, and no champion."""
     from tasks.registry._runs import mlflow_client
 
+    monkeypatch.setattr(ledger, "find_damage", lambda *_: None)
     settings = local_settings(tmp_path)
     client = mlflow_client(settings)
     client.create_registered_model("birds")
@@ -111,7 +114,7 @@ def test_an_interrupted_decision_is_completed(settings: Settings, monkeypatch: p
 
 def test_a_first_model_that_has_collapsed_is_not_the_champion(settings: Settings) -> None:
     for version, degenerate in ((1, 1.0), (2, 0.0)):
-        seen = Evidence(has_champion=False, clips=(), degenerate=degenerate)
+        seen = gains(0.1, has_champion=False, degenerate=degenerate)
         promote_if_first(f"models:/birds/{version}", settings, measure=lambda seen=seen: seen)
     assert aliases(settings) == {CHAMPION: 2}
     crowned, refused = read_decisions("birds", settings)
@@ -134,6 +137,38 @@ def test_old_versions_that_were_refused_are_deleted(settings: Settings, monkeypa
     delete_rejected_versions("birds", settings)
     assert [model.version for model in list_models(settings, name="birds")] == [1, 3]
     assert "models:/birds/2" in [record.challenger for record in read_decisions("birds", settings)]
+
+
+def test_a_rollback_takes_the_cameras_along(settings: Settings) -> None:
+    for version, before in ((2, None), (3, "models:/birds/2")):
+        apply_decision(decided(version).model_copy(update={"champion": before}), settings)
+        for_cameras = {"kind": "cameras", "key": f"cameras {version}", "champion": before}
+        apply_decision(decided(version).model_copy(update=for_cameras), settings)
+    assert aliases(settings) == {CHAMPION: 3, CAMERAS: 3, PREVIOUS: 2}
+    roll_back("birds", "", settings)
+    assert aliases(settings) == {CHAMPION: 2, CAMERAS: 2, PREVIOUS: 3}
+    promote("models:/birds/1", "", settings)
+    promote("models:/birds/2", "", settings)
+    roll_back("birds", "", settings)
+    assert aliases(settings) == {CHAMPION: 1, PREVIOUS: 2}
+
+
+def test_a_decision_has_the_measures_of_both_models_for_all_footage_and_per_camera(settings: Settings) -> None:
+    evidence = on_camera(gains(0.1, 0.2, 0.3), 2, camera="gate-1f")
+    counted = replace(evidence.clips[2].challenger, precision=0.75, recall=0.5, objects_per_frame=12)
+    evidence = replace(evidence, clips=(*evidence.clips[:2], replace(evidence.clips[2], challenger=counted)))
+    apply_decision(decided(2).model_copy(update={"evidence": evidence}), settings)
+    (run,) = ledger.find_runs(ledger._ledger_settings(settings), ledger.MODEL_TAG, "birds", "FINISHED")
+    own = {"model/precision": 0.75, "model/recall": 0.5, "model/objects_per_frame": 12, "baseline/mask_quality": 0.5}
+    expected = {f"{part}/{name}": value for part in ("gate", "camera/gate-1f") for name, value in own.items()}
+    expected |= {"gate/model/mask_quality": 0.7, "camera/gate-1f/model/mask_quality": 0.75, "gate/gain": 0.2}
+    assert run._client.get_run(run.run_id).data.metrics == pytest.approx(expected)
+
+
+def test_a_version_without_files_is_not_promoted(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ledger, "find_damage", find_damage)
+    with pytest.raises(InputError, match="the files of models:/birds/2 are missing"):
+        promote("models:/birds/2", "", settings)
 
 
 def test_rollback_needs_a_previous_champion(settings: Settings) -> None:

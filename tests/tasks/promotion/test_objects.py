@@ -66,5 +66,11 @@ def halved(ids):
     ids=["same", "parts a group", "finds a small one", "one at rest nearby", "clutter", "splits one", "misses one"],
 )
 def test_object_f1_of_a_challenger_and_of_its_teacher(scoring, challenger, own, teachers):
-    assert scoring.scores(challenger, TEACHER) == pytest.approx([own, teachers])
-    assert scoring.scores(TEACHER, challenger) == pytest.approx([teachers, own])
+    assert [each.f1 for each in scoring.scores(challenger, TEACHER)] == pytest.approx([own, teachers])
+    assert [each.f1 for each in scoring.scores(TEACHER, challenger)] == pytest.approx([teachers, own])
+
+
+def test_clutter_lowers_the_precision_and_a_miss_the_recall(scoring):
+    cluttered, blind = scoring.scores(model((UPPER, LOWER), LARGE, STONE), model(LARGE))
+    assert (cluttered.precision, cluttered.recall, cluttered.per_frame) == pytest.approx((2 / 3, 1, 3))
+    assert (blind.precision, blind.recall, blind.per_frame) == pytest.approx((1, 1 / 2, 1))

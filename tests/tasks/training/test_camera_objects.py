@@ -69,7 +69,9 @@ def test_only_the_last_step_moves_the_detector_back_to_the_bundled_weights() -> 
     student = Student(StudentConfig(network="causal", crowds=1, episode_frames=1, bundled_fraction=0.25))
     training = FineTuning(student, Material(photos=[plate(0)]))
     weight = student.instances.head.weight.detach().zero_()
-    for step, batch in training.batches(OptimisationConfig(num_steps=2, global_batch_size=1), 0):
+    for _, batch in training.batches(OptimisationConfig(num_steps=2, global_batch_size=1), 0):
         training(batch)
         training.after_step()
-        torch.testing.assert_close(weight, step * 0.25 * bundled_instances().head.weight)
+        assert not weight.any()
+    training.finish()
+    torch.testing.assert_close(weight, 0.25 * bundled_instances().head.weight)

@@ -1,8 +1,7 @@
-"""Stores in a detector what its footage looks like, so that footage of another field gets the default pipeline."""
+"""Stores in a detector what its footage looks like, so that it is used only where it is known to work."""
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 
 import numpy as np
@@ -12,29 +11,30 @@ from model.methods._internal import NUM_SCENES, Detector, thumbnail
 from model.video._internal import view_of
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.windows import Window
-from tasks.errors import WeightsError
 from tasks.registry import load_model
 from tasks.settings import Settings
 from tasks.weights import GWM_MODEL
 
-logger = logging.getLogger(__name__)
-
 
 def remember_field(detector: Detector, windows: Sequence[Window]) -> None:
-    """Describe the first frame of each window by its colours and textures, and by DINOv2 if that is available."""
-    images = list(map(_first_frame, windows[:NUM_SCENES]))
+    """Describe frames of the windows by their colours and textures, and by DINOv2 unless that is switched off.
+
+    Raises WeightsError if DINOv2 cannot be loaded.
+    """
+    frames = [(window, window.frames[place]) for place in (0, -1) for window in windows][:NUM_SCENES]
+    images = [_thumbnail(window, frame) for window, frame in frames]
     detector.scenery.remember(images)
-    if Settings().features == "none":
-        return
-    try:
+    if Settings().features != "none":
         head = load_model(str(GWM_MODEL), device=str(detector.threshold.device)).method
-    except WeightsError as error:
-        logger.warning("without DINOv2, the detector will not notice footage of another field: %s", error)
-        return
-    for image in images:
-        detector.views.add(view_of(image, head))
+        for image in images[: len(windows)]:
+            detector.views.add(view_of(image, head))
 
 
-def _first_frame(window: Window) -> Image:
-    image = FrameReader.of_clip(window.dataset, window.clip).read_image(0, window.frames[0])
+def is_new_camera(window: Window, detector: Detector) -> bool:
+    """Return whether a window's scenery is none that the detector was trained on."""
+    return not detector.scenery.shows(_thumbnail(window, window.frames[0]))
+
+
+def _thumbnail(window: Window, frame: int) -> Image:
+    image = FrameReader.of_clip(window.dataset, window.clip).read_image(0, frame)
     return thumbnail(np.ascontiguousarray(image.permute(1, 2, 0).numpy()))

@@ -30,9 +30,10 @@ from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.errors import ConfigError, DatasetError
 from tasks.experiment import OptimisationConfig
 from tasks.training.data._detector import calibration
-from tasks.training.data._detector.field import remember_field
-from tasks.training.data._detector.labels import CutOut, Keyframe, LabelledWindow, Teachers
-from tasks.training.data._detector.samples import Material, compose
+from tasks.training.data._detector.field import is_new_camera, remember_field
+from tasks.training.data._detector.labels import LabelledWindow, Teachers
+from tasks.training.data._detector.material import Material, WindowLabels, of_all_workers
+from tasks.training.data._detector.samples import compose
 from tasks.training.data._loader import Sample
 from tasks.visualisation.pictures import contact_sheet, overlay
 
@@ -68,7 +69,7 @@ class _Batches(Dataset[Sample]):
 
 
 class DetectorRounds(nn.Module):
-    """The training wrapper of a detector. After the last step, it calibrates the threshold."""
+    """The training wrapper of a detector. ``finish`` must follow the last step."""
 
     def __init__(self, detector: Detector, sample: WindowSample, teachers: Teachers) -> None:
         """Raises DatasetError if the pseudo-labels have no object."""
@@ -83,8 +84,7 @@ class DetectorRounds(nn.Module):
         self._sample = sample
         self._teachers = teachers
         self._stride = _stride(sample)
-        self._material = Material()
-        self._is_last_step = False
+        self._material: Material | None = None
 
     @property
     def labeller(self) -> Detector:
@@ -107,35 +107,43 @@ class DetectorRounds(nn.Module):
                 continue
             if steps.start == first:
                 self.labeller.load_state_dict(self.detector.state_dict())
-            self._label(folded(self.labeller.network) if first else None)
-            batches = _Batches(self._material, settings.crop_px, config.seed, range(rank, size, world_size))
-            for step, batch in zip(steps, self._loader(batches, steps), strict=True):
-                self._is_last_step = step == config.num_steps - 1
-                yield step, batch
+            self._material = None  # frees its file before the next one is written
+            self._material = self._label(folded(self.labeller.network) if first else None)
+            yield from zip(steps, self._loader(config.seed, range(rank, size, world_size), steps), strict=True)
 
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
         """Return the detector's loss."""
         return self.detector.training_loss(batch, progress)
 
     def after_step(self) -> None:
-        """After the last step, store the field, and choose the threshold on the frames that were held out."""
-        if not self._is_last_step:
-            return
-        remember_field(self.detector, self._sample.training)
-        network = folded(self.detector.network)
+        """Forward the hook to the detector."""
+        self.detector.after_step()
 
-        def score(window: Window) -> np.ndarray:
-            first = _num_trained(window) if window in self._sample.training else 0
+    def finish(self) -> None:
+        """Store the field, choose the threshold, and test the detector on the held-out cameras that it has not seen.
+
+        The threshold is chosen on the frames that were trained on, because the gate scores the others.
+        """
+        detector = self.detector
+        remember_field(detector, self._sample.training)
+        network = folded(detector.network)
+
+        def score(window: Window) -> calibration.WindowScores:
+            count = _num_trained(window) if window in self._sample.training else len(window.frames)
             labelled = self._open(window, len(window.frames), network)
-            return calibration.held_out_scores(labelled.judged, labelled.teacher, range(first, len(window.frames)))
+            return calibration.window_scores(labelled.judged, labelled.teacher, range(count))
 
-        ends = [window for window in self._sample.training if _num_trained(window) < len(window.frames)]
-        windows = [*self._sample.held_out, *ends][:_MAX_CALIBRATION_WINDOWS]
-        self.detector.threshold.fill_(calibration.choose_threshold(list(_shared(score, windows))))
+        trained = self._sample.training[:_MAX_CALIBRATION_WINDOWS]
+        threshold = calibration.choose_threshold(list(_shared(score, trained)))
+        detector.threshold.fill_(threshold)
+        recordings = {each.clip.video_id: each for each in self._sample.held_out if is_new_camera(each, detector)}
+        unseen = list(_shared(score, list(recordings.values())[:_MAX_CALIBRATION_WINDOWS]))
+        detector.scenery.holds_on_new_cameras.fill_(calibration.matches_teacher(unseen, threshold))
 
     @torch.no_grad()
     def picture(self) -> Image:
         """Draw a few fixed samples with their labels and with the detector's foreground."""
+        assert self._material
         batch = _Batches(self._material, self.detector.config.crop_px, 0, range(_NUM_PICTURED))[0]
         device = self.detector.threshold.device
         found = self.detector.network.find(*(batch[name].to(device) for name in ("image", "plate", "tone")))
@@ -143,17 +151,16 @@ class DetectorRounds(nn.Module):
         rows = [[image, overlay(image, label), overlay(image, mask)] for image, label, mask in samples]
         return contact_sheet(rows, height=self.detector.config.crop_px)
 
-    def _label(self, network: FrameDetector | None) -> None:
-        def label(window: Window) -> tuple[list[Keyframe], list[list[CutOut]]]:
+    def _label(self, network: FrameDetector | None) -> Material:
+        def label(window: Window) -> WindowLabels:
             labelled = self._open(window, _num_trained(window), network)
             return labelled.keyframes(), labelled.cut_outs()
 
-        material = self._material = Material()
-        for keyframes, cut_outs in _shared(label, self._sample.training):
-            material.add(keyframes, cut_outs)
+        material = Material(_shared(label, self._sample.training))
         if not material.num_labels:
             raise DatasetError(NO_OBJECTS)
         logger.info("%d labels in %d keyframes", material.num_labels, len(material))
+        return material
 
     def _open(self, window: Window, num_labelled: int, network: FrameDetector | None) -> LabelledWindow:
         max_pixels, small_px = self._resolution
@@ -162,8 +169,10 @@ class DetectorRounds(nn.Module):
             labelled.add_tracks(network, _SPECK * small_px)
         return labelled
 
-    def _loader(self, batches: _Batches, steps: range) -> Iterator[Sample]:
+    def _loader(self, seed: int, places: range, steps: range) -> Iterator[Sample]:
         """A CPU spends a tenth of a step on its batch. A GPU needs processes that compose the next ones meanwhile."""
+        assert self._material
+        batches = _Batches(self._material, self.detector.config.crop_px, seed, places)
         if self.detector.threshold.device.type == "cpu":
             return map(batches.__getitem__, steps)
         num_workers = min(_MAX_LOADERS, num_cpus() // max(1, torch.cuda.device_count()))
@@ -173,7 +182,7 @@ class DetectorRounds(nn.Module):
                 batch_size=None,
                 sampler=steps,
                 num_workers=max(1, num_workers),
-                multiprocessing_context="fork",  # the material's files have no names
+                multiprocessing_context="fork",  # the material's file has no name
                 worker_init_fn=lambda _: cv2.setNumThreads(0),
                 pin_memory=torch.cuda.is_available(),
             )
@@ -197,19 +206,14 @@ def _stride(sample: WindowSample) -> int:
 
 
 def _num_trained(window: Window) -> int:
-    """Return how many of a window's first frames are trained on. The gate and the calibration score the others."""
+    """Return how many of a window's first frames are trained on. The gate scores the others."""
     held_out = split_keyframes(window)[1]
     return window.frames.index(held_out[0]) if held_out else len(window.frames)
 
 
 def _shared(function: Callable[[_Item], _Result], items: Sequence[_Item]) -> Iterator[_Result]:
     """Yield the result of every item on every worker, each of which computes its part."""
-    if not (dist.is_available() and dist.is_initialized()):
-        yield from map(function, items)
-        return
-    count = dist.get_world_size()
+    rank, count = (dist.get_rank(), dist.get_world_size()) if dist.is_initialized() else (0, 1)
     for start in range(0, len(items), count):
-        results: list[list[_Result]] = [[] for _ in range(count)]
-        own = items[start : start + count][dist.get_rank() :][:1]
-        dist.all_gather_object(results, list(map(function, own)))
-        yield from (result for each in results for result in each)
+        own = items[start : start + count][rank:][:1]
+        yield from (result for each in of_all_workers(list(map(function, own))) for result in each)

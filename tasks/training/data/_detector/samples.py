@@ -6,10 +6,8 @@ A sample is a pure function of its seed, so a batch does not depend on the numbe
 from __future__ import annotations
 
 import math
-from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
 
 import cv2
 import numpy as np
@@ -19,8 +17,8 @@ from model.losses.instances import instance_targets
 from model.masks import Image, Region, object_extents, resize_area, resize_linear
 from model.masks.boxes import boxes_of
 from model.networks.foreground_network import CELL_PX
-from model.video import FrameSpool
 from tasks.training.data._detector.labels import MAX_LABELS, WEIGHT_UNIT, CutOut, Keyframe
+from tasks.training.data._detector.material import Material
 from tasks.training.data._detector_episodes import _cell_ids
 
 # fractions of the samples
@@ -47,38 +45,6 @@ _MAX_PASTED = 12
 _MAX_PASTED_AREA = 0.6  # of the crop
 _SMALL_AREA_PX = 300  # the pixels of smaller objects count more
 _MAX_SMALL_WEIGHT = 4.0
-
-
-class _Stored(NamedTuple):
-    keyframe: Keyframe
-    spool: FrameSpool
-    place: int
-
-
-class Material:
-    """The keyframes of a round, on disk, and the cut-outs of its tracks."""
-
-    def __init__(self) -> None:
-        self._spools = defaultdict[tuple[int, ...], FrameSpool](lambda: FrameSpool(as_jpeg=False))
-        self._keyframes = list[_Stored]()
-        self.cut_outs = list[Sequence[CutOut]]()
-        self.num_labels = 0
-
-    def add(self, keyframes: Iterable[Keyframe], cut_outs: Iterable[Sequence[CutOut]]) -> None:
-        """Take those of a window."""
-        self.cut_outs += cut_outs
-        for keyframe in keyframes:
-            spool = self._spools[keyframe.planes.shape]
-            spool.append(keyframe.planes.reshape(len(keyframe.planes), -1, 1))
-            self._keyframes.append(_Stored(keyframe._replace(planes=keyframe.planes[:0].copy()), spool, len(spool) - 1))
-            self.num_labels += len(keyframe.objects)
-
-    def __len__(self) -> int:
-        return len(self._keyframes)
-
-    def __getitem__(self, index: int) -> Keyframe:
-        keyframe, spool, place = self._keyframes[index]
-        return keyframe._replace(planes=spool[place].reshape(-1, *keyframe.planes.shape[1:]))
 
 
 @dataclass(eq=False)

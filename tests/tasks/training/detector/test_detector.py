@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
 from unittest.mock import patch
 
 import cv2
@@ -13,7 +16,10 @@ import torch
 import gwm
 from model.masks import regions_in
 from model.methods._detector_network import FrameDetector
+from model.methods._internal import Detector
 from model.networks.frozen_vit import FrozenVit
+from model.video._detector_stream import DetectorStream
+from model.video._familiarity import NEW_CAMERA, UNFAMILIAR, why_unsuited
 from model.video._footage import temporal_median
 from model.video._local_search import find_from_middle
 from model.video._objects import find_objects
@@ -21,11 +27,14 @@ from model.video.plate import RunningPlate
 from model.weights import load_state_dict
 from pipelines.runtime import EXPERIMENTS
 from tasks.dataset.pseudo_labels import write_pseudo_labels
-from tasks.errors import DatasetError
+from tasks.errors import DatasetError, WeightsError
 from tasks.experiment import load_experiment
 from tasks.ingest_options import RecipeRequest
-from tasks.prediction import bundled_foreground, export_onnx
+from tasks.prediction import PredictorSpec, bundled_foreground, export_onnx
+from tasks.promotion import promote
+from tasks.promotion._internal import offer_to_cameras
 from tasks.registry import load_model
+from tasks.registry.cameras import find_camera_model
 from tasks.served_model import ServedModel
 from tasks.storage import location
 from tasks.training import pin_datasets, plan_training, teacher_key, train
@@ -155,9 +164,68 @@ def test_another_field_gets_the_default_pipeline_and_its_own_needs_no_dinov2(dat
     assert "resembles none" not in caplog.text
     frames = CLIPS["pause"].render()[0][:12]
     found, expected = (gwm.segment(frames, model=each, quick=True) for each in (informed, None))
-    assert "resembles none that the model was trained on" in caplog.text
+    assert "resembles none of the cameras" in caplog.text
     assert np.any(expected.masks)
     assert np.array_equal(found.masks, expected.masks)
+
+    predictor = PredictorSpec.choose(informed).load().predictor
+    detector = predictor.networks.segmenter
+    dusk = [frame // 2 for frame in balls(7)[0][:1]]
+    assert why_unsuited(dusk, detector, predictor.networks) == NEW_CAMERA
+    detector.scenery.holds_on_new_cameras.fill_(True)
+    assert why_unsuited(dusk, detector, predictor.networks) is None
+    assert why_unsuited(frames[:1], detector, predictor.networks) == UNFAMILIAR
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("features", ["none", "auto"], ids=["switched off", "download fails"])
+def test_without_dinov2_a_new_camera_gets_the_pipeline_without_features(model, features, monkeypatch, caplog):
+    monkeypatch.setenv("GWM_FEATURES", features)
+    frames = CLIPS["pause"].render()[0][:12]
+    with patch("tasks.prediction._presets.fetch_weights", side_effect=WeightsError("no network")):
+        found, expected = (gwm.segment(frames, model=each, quick=True) for each in (model, None))
+    assert "the camera is new to the detector, and DINOv2 is not available" in caplog.text
+    assert np.any(expected.masks)
+    assert np.array_equal(found.masks, expected.masks)
+
+
+@pytest.mark.slow
+def test_a_training_whose_last_step_is_skipped_still_knows_its_cameras(dataset, tmp_path, monkeypatch):
+    loss_of = Detector.training_loss
+
+    def overflowing(self, batch, progress):
+        terms = loss_of(self, batch)
+        return replace(terms, total=terms.total * (np.nan if progress else 1))
+
+    monkeypatch.setattr(Detector, "training_loss", overflowing)
+    detector = load_model(train(experiment(2), dataset, None, local_settings(tmp_path)).model_uri).method
+    assert detector.scenery.shows(balls(0)[0][0])
+
+
+@pytest.mark.slow
+def test_a_training_fails_if_it_cannot_store_the_field(dataset, tmp_path, monkeypatch):
+    monkeypatch.setenv("GWM_FEATURES", "auto")
+    settings = local_settings(tmp_path)
+    failing = patch("tasks.training.data._detector.field.load_model", side_effect=WeightsError("no network"))
+    with failing, pytest.raises(WeightsError, match="no network"):
+        train(experiment(2), dataset, None, settings, training_id="blind")
+    assert not run_of(settings, "blind").model.exists()
+
+
+@pytest.mark.slow
+def test_cameras_do_not_follow_a_detector_that_is_blind_on_streams(dataset, tmp_path):
+    settings = local_settings(tmp_path)
+    champion = train(experiment(2), dataset, None, settings, register_as="balls").reference
+    promote(champion, "", settings)
+    pins = pin_datasets([(dataset, None)])
+    offer = partial(offer_to_cameras, "balls", champion, pins, settings, lambda: nullcontext(lambda *_: None))
+    with patch.object(DetectorStream, "_sure_tracks", return_value=()):
+        record = offer()
+    assert (record.promoted, record.evidence.baseline) == (False, "the bundled model")
+    assert {clip.challenger.objects_per_frame for clip in record.evidence.clips} == {0}
+    assert all(clip.champion.objects_per_frame for clip in record.evidence.clips)
+    assert find_camera_model(settings, "balls") is None
+    assert offer() is None
 
 
 @pytest.mark.slow

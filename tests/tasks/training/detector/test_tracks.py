@@ -85,5 +85,19 @@ def test_a_queue_extends_the_place_where_objects_may_rest():
 )
 def test_the_threshold_parts_objects_from_clutter(object_score, clutter_score, threshold):
     judged = [(BoxTrack(path(10), object_score), "known"), (BoxTrack(path(90), clutter_score), "clutter")]
-    scores = calibration.held_out_scores(judged, [path(10)], range(15, COUNT))
+    scores = calibration.window_scores(judged, [path(10)], range(15, COUNT))
     assert calibration.choose_threshold([scores]) == pytest.approx(threshold)
+
+
+def test_a_detector_holds_on_new_cameras_only_if_several_of_them_show_it():
+    known = (BoxTrack(path(10), 0.8), "known")
+    further, clutter = ((BoxTrack(path(90), 0.8), kind) for kind in ("object", "clutter"))
+    same, better, blind = (
+        calibration.window_scores(each, [path(10)], range(COUNT)) for each in ([known], [known, further], [])
+    )
+    clean, marked = (calibration.window_scores(each, [], range(COUNT)) for each in ([], [clutter]))
+    assert calibration.matches_teacher([same] * 5, 0.4)
+    assert calibration.matches_teacher([better] * 4 + [same, clean], 0.4)
+    assert not calibration.matches_teacher([better] * 4 + [clean] * 9, 0.4)
+    assert not calibration.matches_teacher([better] * 4 + [blind], 0.4)
+    assert not calibration.matches_teacher([better] * 5 + [marked], 0.4)
