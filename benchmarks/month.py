@@ -28,7 +28,7 @@ from benchmarks.scoreboard.measure import PRODUCT, measure
 from benchmarks.scoreboard.product import Product
 from pipelines.runtime import environment_defaults
 from tasks.dataset import open_dataset
-from tasks.promotion import read_decisions
+from tasks.promotion import DecisionRecord, read_decisions
 from tasks.registry import CHAMPION, find_alias
 from tasks.settings import Settings
 from tests.shared import SHARED
@@ -44,7 +44,7 @@ class Outcome(TypedDict):
     num_frames: list[int]
     """Of each upload."""
     decisions: list[tuple[str, bool, str]]
-    champion: str
+    champion: str | None
 
 
 class Truth(NamedTuple):
@@ -70,15 +70,20 @@ def simulate(folder: Path, nights: Sequence[Night], edits: Mapping[str, Mapping[
         for night in nights[len(outcomes) :]:
             num_frames = _deliver_once(night, folder / "footage", folder / f"delivered-{len(outcomes) + 1}.json")
             _run_night(night, installation, settings)
-            records = read_decisions(MODEL, settings)[::-1][sum(len(each["decisions"]) for each in outcomes) :]
+            records = _judgements(settings)[::-1][sum(len(each["decisions"]) for each in outcomes) :]
             decisions = [(each.challenger, each.promoted, each.reason) for each in records]
             champion = find_alias(settings, name=MODEL, alias=CHAMPION)
-            assert champion
-            outcomes.append(Outcome(num_frames=num_frames, decisions=decisions, champion=champion.reference))
+            reference = champion.reference if champion else None
+            outcomes.append(Outcome(num_frames=num_frames, decisions=decisions, champion=reference))
             _write_json(record, outcomes)
             print(f"night {len(outcomes)}:", *(decisions or ["no training"]), flush=True)
     _check(folder, nights, outcomes, settings)
     return outcomes
+
+
+def _judgements(settings: Settings) -> list[DecisionRecord]:
+    """Return the decisions on challengers, newest first."""
+    return [each for each in read_decisions(MODEL, settings) if each.kind in ("first model", "gate")]
 
 
 def _deliver_once(night: Night, footage: Path, record: Path) -> list[int]:
@@ -115,7 +120,7 @@ def _check(folder: Path, nights: Sequence[Night], outcomes: Sequence[Outcome], s
     stored = Counter((video.source.rpartition("/footage/")[2], video.num_frames) for video in videos)
     assert stored == sent, f"lost: {sent - stored}; stored twice or in part: {stored - sent}"
     assert all(night.uploads or not outcome["decisions"] for night, outcome in zip(nights, outcomes, strict=True))
-    decisions = read_decisions(MODEL, settings)
+    decisions = _judgements(settings)
     assert len({record.challenger for record in decisions}) == len(decisions)
     assert all(record.promoted == again.promote for record in decisions if (again := record.replayed()))
     assert not list((folder / "home" / "runs").iterdir())

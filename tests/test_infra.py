@@ -285,7 +285,7 @@ def test_flows_run_on_the_servers_of_compose_and_s3(tmp_path: Path) -> None:
         asked = ["prefect", "deployment", "run", "train-gwm/train-gwm", "--watch", *parameters]
         containers.run("worker", asked, **worker)
         (decision,) = containers.run("worker", ["gwm", "decisions", "asked"], **worker).splitlines()[1:]
-        assert "its masks are empty or full" in decision or "no champion yet" in decision
+        assert "its masks are empty or full" in decision or "the default pipeline" in decision
 
         endless = ['--param=overrides=["optimisation.num_steps=1000000"]', '--param=dataset="s3://gwm/dataset"']
         containers.run("worker", ["prefect", "deployment", "run", "train-gwm/train-gwm", *endless], **worker)

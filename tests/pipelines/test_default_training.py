@@ -278,7 +278,7 @@ def test_a_retraining_never_holds_out_all_videos(tmp_path):
 @pytest.mark.minutes(cpu=3)
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
-def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, tmp_path, monkeypatch):
+def test_a_first_model_that_one_clip_cannot_show_to_be_no_worse_is_not_the_champion(tiny, tmp_path, monkeypatch):
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(20,), gaps=(2,))
     settings = load_settings()
@@ -291,9 +291,10 @@ def test_a_first_model_that_is_no_worse_becomes_champion_without_a_claim(tiny, t
     monkeypatch.setattr(plans, "labelled_windows", sampled := Mock(wraps=plans.labelled_windows))
     first = train_gwm(dataset, overrides=[*tiny, "teacher.preset=exact"], register_as="cats")
     assert sampled.call_count == 1
-    assert first["decision"].startswith("promoted: no measurable difference from the default pipeline")
+    assert first["decision"].startswith("not promoted: no measurable difference from the default pipeline")
     assert Path(first["page"]).read_text().count("<img") == 3 + 3  # of the video, and of a single image
-    champion = find_version("models:/cats@champion", settings)
+    assert find_version("models:/cats@champion", settings).reference != first["registered"]
+    champion = find_version(first["registered"], settings)
     retraining = TrainingRequest(
         datasets=[(dataset, 0)], retraining=Retraining(name="cats", champion=champion.reference)
     )

@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import typer
@@ -16,13 +17,14 @@ from pipelines import challenger, request, resume, retrain, train
 from pipelines.commands.data import DatasetArgument
 from pipelines.runtime import load_settings, servers
 from tasks.dataset import publish
-from tasks.promotion import read_decisions
+from tasks.promotion import Decision, read_decisions
 from tasks.registry import find_alias
 from tasks.training import pin_datasets
 from tasks.training.driver import _train
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
 
+EVERY_MODEL_WINS = patch("tasks.promotion._ledger.decide", lambda *_: Decision(promote=True, reason="any"))
 SHORT = ["optimisation.num_steps=2"]
 
 
@@ -109,7 +111,8 @@ def test_a_retraining_by_its_former_steps(dataset: str, rendered: Path) -> None:
     enough = ["optimisation.num_steps=120", "recording={checkpoint_every_steps: 120, pictures_every_steps: 120}"]
     first = train.run_training("debug", enough, dataset, 0, None, "cats", None)["registered"]
     assert train.promote_first_model(None, dataset, 0) is None
-    assert train.promote_first_model(first, dataset, 0).startswith("promoted: ")
+    with EVERY_MODEL_WINS:
+        assert train.promote_first_model(first, dataset, 0).startswith("promoted: ")
     assert find_alias(settings, name="cats", alias="champion").reference == first
 
     inherited = challenger.inherit_overrides(first, "debug", SHORT)
@@ -137,9 +140,9 @@ def test_a_retraining_by_its_former_steps(dataset: str, rendered: Path) -> None:
     assert refined["registered"] == "models:/refined/1"
     evidence = retrain.measure_models([refined["model"]], dataset, 0)
     assert not evidence.has_champion
-    assert (
-        retrain.decide_promotion("refined", refined["registered"], None, dataset, 0, evidence)["outcome"] == "promoted"
-    )
+    with EVERY_MODEL_WINS:
+        decided = retrain.decide_promotion("refined", refined["registered"], None, dataset, 0, evidence)
+    assert decided["outcome"] == "promoted"
 
 
 def test_starting_the_servers_returns_their_addresses(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

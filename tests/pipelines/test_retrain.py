@@ -20,7 +20,7 @@ from tasks.dataset import open_dataset, publish
 from tasks.errors import ConfigError, DatasetError
 from tasks.ingest import make_recipe
 from tasks.ingest_options import RecipeRequest
-from tasks.promotion import Decision, DecisionRecord, apply_decision, read_decisions
+from tasks.promotion import Decision, DecisionRecord, apply_decision, promote, read_decisions
 from tasks.registry import find_alias, find_version, open_run
 from tasks.training import TrainingRun
 from tasks.training.driver._train import _TRAINING_ID
@@ -174,6 +174,7 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
     ]
     monkeypatch.chdir(tmp_path)
     first = train_gwm("dataset", "debug", overrides=enough, register_as="cats")["registered"]
+    promote(first, "although the default pipeline is better", load_settings())
     given = {"experiment": "debug", "allow_empty": True, "benchmark": "rendered", "root": str(rendered)}
     left = set(Path(load_settings().runs_root).iterdir())
     waiting = retrain_on_new_footage([str(tmp_path / "nowhere")], dataset, "cats", **given)
@@ -197,8 +198,8 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
     assert listener.asked == [f"model.{result['outcome']}"]
 
     settings = load_settings()
-    decision, crowned = read_decisions("cats", settings)
-    assert (crowned.kind, crowned.challenger) == ("first model", first)
+    decision, _, judged = read_decisions("cats", settings)
+    assert (judged.kind, judged.challenger) == ("first model", first)
     assert (decision.champion, decision.reason) == (first, result["reason"])
     assert decision.replayed() == Decision(promote=decision.promoted, reason=decision.reason)
     assert decision.evidence is not None
