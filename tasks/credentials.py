@@ -27,7 +27,10 @@ SECRET_URIS = "GWM_SECRET_URIS"
 
 STREAM_SCHEMES = re.compile(r"rtsps?|rtspu|rtmp[a-z]*|s?rtp|srt|rist|udp|mms[ht]?|onvif|dvrip|wh[ie]p")
 _PUBLIC_USER_SCHEMES = re.compile(r"ssh|sftp|(web)?hdfs|az|abfss?|wasbs?|oci")  # a login or container before the @
-_PUBLIC_PATH_HOSTS = re.compile(r"github\.com|download\.(pytorch\.org|openmmlab\.com)|dl\.fbaipublicfiles\.com")
+_PUBLIC_PATH_HOSTS = re.compile(
+    r"github\.com|download\.(pytorch\.org|openmmlab\.com)|dl\.fbaipublicfiles\.com"  # weights, then libraries' help
+    r"|errors\.pydantic\.dev|docs\.(ray|prefect)\.io|(docs\.)?(pytorch|sqlalchemy|mlflow)\.org|sqlalche\.me"
+)
 _LOOPBACK = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:\d+)?")
 _MARKER = re.compile(r"REDACTED-[0-9a-f]{8}(?:[0-9a-f]{4})?")
 _WEB_PATH = re.compile(r"(?P<known>(?:.*REDACTED-\w+)?/)(?:(?P<folder>.+)/)?(?P<name>[^/]*)", re.DOTALL)

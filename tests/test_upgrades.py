@@ -259,7 +259,7 @@ def test_scores_are_read(then: Path) -> None:
 def a_newer(text: str) -> str:
     """Make a record what the next release but one may write."""
     record = json.loads(text)
-    return json.dumps({**record, "format": 9, "release": "0.9.0", "new": 1})
+    return json.dumps({**record, "format": 99, "release": "0.9.0", "new": 1})
 
 
 @pytest.mark.parametrize("release", [SECOND], indirect=True)
@@ -287,7 +287,7 @@ def test_a_record_of_a_newer_release_is_refused(
     for file in files:
         file.write_text(a_newer(file.read_text()))
     texts = [file.read_text() for file in files]
-    with pytest.raises(NewerReleaseError, match=f"in format 9; this is gwm {re.escape(VERSION)}, which reads up to"):
+    with pytest.raises(NewerReleaseError, match=f"in format 99; this is gwm {re.escape(VERSION)}, which reads up to"):
         read(settings)
     assert [file.read_text() for file in files] == texts
 

@@ -35,7 +35,6 @@ from tasks.registry import (
     open_run,
     set_alias,
 )
-from tasks.registry._internal import find_damage
 from tasks.registry.cameras import CAMERAS, point_cameras
 from tasks.release import stamped, unstamped
 from tasks.settings import Settings
@@ -261,6 +260,8 @@ def promote_if_first(
 def _manual_record(
     kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str, settings: Settings
 ) -> DecisionRecord:
+    from tasks.registry._internal import find_damage  # imports torch
+
     if damage := find_damage(chosen.reference, settings):
         raise InputError(f"{damage}: restore them from a backup, or name another version with `gwm promote`")
     return DecisionRecord(

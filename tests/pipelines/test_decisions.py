@@ -19,7 +19,7 @@ def run(*arguments: str) -> str:
 
 @pytest.mark.slow
 def test_people_overrule_and_see_why(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.promotion._ledger.find_damage", lambda *_: None)  # the versions have no files
+    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)  # the versions have no files
     for name in ("first", "second"):
         made = find_or_create_run(load_settings(), name, tags={}, params={})
         register_model(load_settings(), name="owls", run_id=made.run_id)

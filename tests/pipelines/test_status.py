@@ -33,7 +33,7 @@ def waits(dataset: str) -> None:
 
 @pytest.mark.usefixtures("prefect_server")
 def test_it_shows_runs_champions_and_datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.promotion._ledger.find_damage", lambda *_: None)  # the versions have no files
+    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)  # the versions have no files
     settings = load_settings()
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4, 4))
     tags = {"gwm.dataset_uri": dataset, "gwm.dataset_version": 0}
@@ -88,7 +88,7 @@ assert not {"torch", "ray"} & set(sys.modules)
 
 @pytest.mark.slow
 def test_commands_that_only_read_import_neither_torch_nor_ray(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.promotion._ledger.find_damage", lambda *_: None)  # the versions have no files
+    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)  # the versions have no files
     settings = load_settings()
     run = find_or_create_run(settings, "training", tags={}, params={})
     promote(register_model(settings, name="owls", run_id=run.run_id).reference, "better", settings)

@@ -256,7 +256,7 @@ def test_the_gate_scores_a_student_like_any_model(trained):
     evidence = gather_evidence([trained.result.model_uri] * 2, trained.dataset, 1, percent=10)
     assert (evidence.reference, evidence.held_out, len(evidence.clips)) == ("fit", False, 2)
     assert all(clip.challenger == clip.champion and clip.likeness == 1 for clip in evidence.clips)
-    assert "too few to compare" in decide(evidence, GateRule()).reason
+    assert "only a clear gain counts" in decide(evidence, GateRule()).reason
 
 
 def test_the_bundled_model_is_the_champion_if_the_first_student_is_worse(trained):

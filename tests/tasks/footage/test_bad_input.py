@@ -41,7 +41,7 @@ from tests.tasks.support.small_images import write_images
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import tiny_experiment
 
-FRAMES, MASKS = square_clip(8)  # fewer images of two sizes would be an album
+FRAMES, MASKS = square_clip(8)
 CLIPS: dict[str, list[NDArray[np.uint8]]] = {
     "empty": [],
     "one-frame": FRAMES[:1],
@@ -49,7 +49,6 @@ CLIPS: dict[str, list[NDArray[np.uint8]]] = {
     "mixed-sizes": [*FRAMES[:3], *(frame[:60] for frame in FRAMES[3:])],
     "nan-flow": FRAMES,
 }
-MIXED = "mixed_sizes: .*00003.png is 96x60, frames before it are 96x72; expected equal sizes"
 
 EXPECTED: dict[str, dict[str, str]] = {
     "empty": {
@@ -74,8 +73,8 @@ EXPECTED: dict[str, dict[str, str]] = {
     "mixed-sizes": {
         "ingest": "refused: mixed_sizes, 00003.png is 96x60, frames before it are 96x72; expected equal sizes",
         "evaluate": "FootageError: annotation_mismatch: .*00003.png is 96x60, its frame 96x72",
-        "segment": f"FootageError: {MIXED}",
-        "adapt": f"FootageError: {MIXED}",
+        "segment": "^8 photos$",
+        "adapt": "^8 photos$",
     },
     "nan-flow": {
         "ingest": "InputError: .*contains NaN",
@@ -167,6 +166,8 @@ def cut(kind: str, root: Path, adaptation: AdaptationOptions | None = None) -> s
     folder = write_clip(root, kind)
     model = load_model(saved_model(root / "model"))
     result = segment([str(folder)], in_memory(model, estimator_for(kind), adaptation=adaptation), root / "out")
+    if len(result.clips) > 1:
+        return f"{len(result.clips)} photos"
     (clip,) = result.clips
     masks = sorted((root / "out" / clip.name / "masks").glob("*.png"))
     assert len(masks) == clip.num_frames

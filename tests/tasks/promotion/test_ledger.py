@@ -33,7 +33,7 @@ def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     """An MLflow with three versions of a model, without files, and no champion."""
     from tasks.registry._runs import mlflow_client
 
-    monkeypatch.setattr(ledger, "find_damage", lambda *_: None)
+    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)
     settings = local_settings(tmp_path)
     client = mlflow_client(settings)
     client.create_registered_model("birds")
@@ -166,7 +166,7 @@ def test_a_decision_has_the_measures_of_both_models_for_all_footage_and_per_came
 
 
 def test_a_version_without_files_is_not_promoted(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ledger, "find_damage", find_damage)
+    monkeypatch.setattr("tasks.registry._internal.find_damage", find_damage)
     with pytest.raises(InputError, match="the files of models:/birds/2 are missing"):
         promote("models:/birds/2", "", settings)
 
