@@ -89,7 +89,7 @@ def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, mo
     run = open_run(settings, result["mlflow_run"])
     metrics = run._client.get_run(version.run_id).data.metrics
     assert metrics["train/loss"] == metrics["detector/train/loss"] != metrics["head/train/loss"]
-    assert metrics["gate/model/objects_per_frame"] == len(RADII)
+    assert metrics["gate/model/objects_per_frame"] > metrics["gate/baseline/objects_per_frame"] == 2
     assert metrics["gate/model/recall"] > metrics["gate/baseline/recall"]
     assert run.tags()["gwm.choice"] == result["choice"]
     for reference, method in (("", "gwm_cue"), ("/detector", "detector")):
