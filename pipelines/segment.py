@@ -83,20 +83,20 @@ def segment_footage(
         max_pixels=max_pixels,
     )
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds)
-    _require_estimator_use(spec, model, estimator, weights)
     decode = DecodeOptions(assumed_frame_rate=frame_rate)
     options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
-    result = segment_clips(inputs, replace(spec, limits=limits, estimator=estimator, weights=weights), out, options)
+    result = segment_clips(inputs, _with_estimator(replace(spec, limits=limits), estimator, weights), out, options)
     publish_clips(result)
     return result
 
 
-def _require_estimator_use(spec: PredictorSpec, model: str | None, estimator: str | None, weights: str | None) -> None:
-    """Raise InputError for an optical flow estimator or weights that would be ignored."""
+def _with_estimator(spec: PredictorSpec, estimator: str | None, weights: str | None) -> PredictorSpec:
+    """Return the predictor with this optical flow estimator; raises InputError if that would be ignored."""
     if not (spec.preset.pipeline.uses_flow or spec.adaptation) and (weights or estimator not in ("auto", None)):
-        raise InputError(f"got an optical flow estimator, but the model {model} uses none: leave it out")
+        raise InputError(f"got an optical flow estimator, but the model {spec.reference} uses none: leave it out")
     if weights and estimator is None:
         raise InputError(f"got the weights {weights} without an estimator: name one, or leave them out")
+    return replace(spec, estimator=estimator, weights=weights)
 
 
 @task(**retried(2, 10))
