@@ -158,7 +158,8 @@ def _retrain(
     is_due, cause = should_retrain(name, dataset, version, min_new_percent, wait_for=[ingested])
     lost = steps.find_lost_champion(name) if champion is None and version is not None else None
     if lost:
-        is_due, cause = True, f"the files of the champion {lost} are missing or damaged"
+        is_due = True
+        cause = f"the files of the champion {lost} are missing or damaged"
     skipped = {"outcome": "nothing new", "reason": cause, "dataset_version": version, "champion": champion}
     if version is None or not (is_due or force):
         return skipped
