@@ -164,6 +164,8 @@ class Detection(Pipeline):
         default = replace(default, references=networks.references, cache=networks.cache)
         images = (downscale(each, pipeline.max_side_px) for each in images)
         result = pipeline.segment(images, frame_rate, default, observer)
+        if reason == UNTESTED:
+            return replace(result, warning="; ".join(filter(None, (result.warning, reason))))
         return replace(result, flagged_frames={**result.flagged_frames, reason: len(result.segments)})
 
 

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from model.dense_crf import crf_preset
 from model.metrics.image import HARD_THRESHOLD, NUM_LEVELS
 from model.metrics.video import PROTOCOLS, statistics
+from tasks.credentials import map_strings
 from tasks.evaluation._job import EvaluationJob
 from tasks.evaluation._scores import (
     FOREGROUND_CHOICES,
@@ -28,6 +29,7 @@ from tasks.evaluation._scores import (
     f_measures,
 )
 from tasks.evaluation.benchmarks import Benchmark
+from tasks.local_paths import without_folder
 from tasks.release import VERSION
 
 IMAGES = "images"  # the averaging protocol of still images
@@ -227,7 +229,7 @@ class EvaluationReport:
             "created": self.created,
             "seconds": round(self.seconds, 2),
             "seconds_per_frame": round(self.seconds_per_frame, 4),
-            "model": asdict(self.model),
+            "model": map_strings(asdict(self.model), without_folder),
             "optical_flow": None if self.of_images else self.job.optical_flow,
             "preset": self.job.preset.name,
             "supervised_model": self.job.preset.supervised_model,

@@ -16,6 +16,7 @@ from tasks.evaluation._mot import MotChallenge
 from tasks.evaluation._object_benchmark import ObjectBenchmark, ObjectSummary
 from tasks.evaluation._report import supervision_notes, with_nulls
 from tasks.evaluation._youtube_vis import YouTubeVis
+from tasks.local_paths import without_folder
 from tasks.prediction import LoadedPredictor
 from tasks.release import stamped
 from tasks.segmentation import POSTER_FILE, SegmentProgress, segment
@@ -56,7 +57,7 @@ class ObjectReport:
         record = {
             "benchmark": self.benchmark,
             "coverage": self.coverage,
-            "model": self.reference,
+            "model": without_folder(self.reference),
             "created": datetime.now(UTC).isoformat(timespec="seconds"),
             "averages": self.summary.averages,
             "objects": self.summary.rows,
@@ -67,7 +68,7 @@ class ObjectReport:
 
     def to_html(self) -> str:
         """Return the report as one self-contained page."""
-        return render("objects.html", title=f"{self.benchmark}: {self.reference}", report=self)
+        return render("objects.html", title=f"{self.benchmark}: {without_folder(self.reference)}", report=self)
 
 
 def evaluate_objects(

@@ -31,6 +31,7 @@ from tasks.dataset.rows import read_shard_rows
 from tasks.errors import DatasetError
 from tasks.inspection._visit import no_progress, visit
 from tasks.inspection.preview import spread
+from tasks.local_paths import without_folder
 from tasks.promotion import last_judged_version, read_decisions, trained_state
 from tasks.registry import CHAMPION, LoadedModel, list_models, load_model, resolve_model
 from tasks.settings import Settings
@@ -323,7 +324,7 @@ def _write_page(report: DriftReport, frames: Sequence[Sequence[Image]]) -> None:
     known = "trained on" if report.champion else "older"
     html = render(
         "drift.html",
-        title=f"Drift of {report.dataset}",
+        title=f"Drift of {without_folder(report.dataset)}",
         report=report,
         num_known=len(frames[0]),
         plot=lambda compared: dots({known: compared.known, "new": compared.new}, label=compared.measure),

@@ -49,6 +49,7 @@ def test_scores_before_and_after_adaptation_stand_side_by_side(rendered: Path, t
     assert (document["headline"]["value"], document["headline"]["crf"]) == (result["headline"], "rcf")
     assert document["adapted"]["headline"]["value"] == result["adapted_headline"]
     assert document["adapted"]["model"]["reference"].endswith("adapted to each sequence in 2 steps")
+    assert str(tmp_path) not in file.read_text()
     assert {record["num_steps"] for record in document["adapted"]["adaptation"].values()} == {2}
     assert [path.name for path in tmp_path.glob("scores*")] == ["scores.json"]
 

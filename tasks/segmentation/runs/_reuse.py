@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any
 
+from model.video._internal import UNTESTED
 from tasks.errors import InputError, NewerReleaseError, StorageError
 from tasks.footage import FootageItem, probe, stamp_of, video_id
 from tasks.footage._internal import capture_clock
@@ -23,6 +24,7 @@ from tasks.release import stamped, unstamped
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance
 from tasks.segmentation.results import FOOTAGE_FILE, SUMMARY_FILE, ClipSummary, cache_key, has_manual_work, read_summary
 from tasks.segmentation.runs._former import former_keys
+from tasks.settings import Settings
 from tasks.storage import Location, is_transient
 
 
@@ -85,7 +87,7 @@ def find_reusable(result: Location, key: str, asked: Mapping[str, Any]) -> Reusa
         return None
     found = Reusable(key=stored[0], summary=stored[1])
     if found.key == key:
-        return found
+        return None if _lacked_features(found.summary) and not has_manual_work(result) else found
     if not has_manual_work(result) or (before := stored_provenance(result)) is None:
         return None
     request = request_key(before, asked) if found.key in former_keys(before, asked) else found.key.partition("-")[0]
@@ -94,6 +96,11 @@ def find_reusable(result: Location, key: str, asked: Mapping[str, Any]) -> Reusa
         f"delete {result.name}/{SUMMARY_FILE}; gwm review then reapplies the corrections"
     )
     return replace(found, notices=(notice,)) if request == key.partition("-")[0] else None
+
+
+def _lacked_features(summary: ClipSummary) -> bool:
+    """Return whether a failed download of DINOv2 made the masks coarser, which a detector's digest does not show."""
+    return UNTESTED in (summary.doubt or "") and Settings().features != "none"
 
 
 def stored_provenance(result: Location) -> MaskProvenance | None:

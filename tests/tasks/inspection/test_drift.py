@@ -131,6 +131,7 @@ def test_the_champion_looks_at_both_kinds_of_footage(tmp_path: Path, monkeypatch
     html = location(report.page).read_bytes().decode()
     assert all(address.startswith("data:image/jpeg;base64,") for address in Links(html).fetched)
     assert html.count("<circle") == 5 * 14
+    assert str(tmp_path) not in html
 
     with monkeypatch.context() as rejected:  # a challenger has seen this footage, so it starts no further retraining
         rejected.setattr(drift, "read_decisions", lambda *_: [decision_on(dataset)])

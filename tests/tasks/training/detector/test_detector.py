@@ -19,7 +19,7 @@ from model.methods._detector_network import FrameDetector
 from model.methods._internal import Detector
 from model.networks.frozen_vit import FrozenVit
 from model.video._detector_stream import DetectorStream
-from model.video._familiarity import NEW_CAMERA, UNFAMILIAR, why_unsuited
+from model.video._familiarity import NEW_CAMERA, UNFAMILIAR, UNTESTED, why_unsuited
 from model.video._footage import temporal_median
 from model.video._local_search import find_from_middle
 from model.video._objects import find_objects
@@ -35,6 +35,7 @@ from tasks.promotion import promote
 from tasks.promotion._internal import offer_to_cameras
 from tasks.registry import load_model
 from tasks.registry.cameras import find_camera_model
+from tasks.segmentation import segment
 from tasks.served_model import ServedModel
 from tasks.storage import location
 from tasks.training import pin_datasets, plan_training, teacher_key, train
@@ -187,6 +188,21 @@ def test_without_dinov2_a_new_camera_gets_the_pipeline_without_features(model, f
     assert "the camera is new to the detector, and DINOv2 is not available" in caplog.text
     assert np.any(expected.masks)
     assert np.array_equal(found.masks, expected.masks)
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+def test_masks_from_the_time_of_a_failed_download_are_made_again(model, tmp_path):
+    (tmp_path / "pause").mkdir()
+    for index, frame in enumerate(CLIPS["pause"].render()[0][:6]):
+        cv2.imwrite(str(tmp_path / f"pause/{index}.png"), frame[..., ::-1])
+
+    def warning():
+        spec = PredictorSpec.choose(model, quick=True)
+        return segment([str(tmp_path / "pause")], spec.load(), tmp_path / "out").clips[0].doubt
+
+    with patch("tasks.prediction._presets.fetch_weights", side_effect=WeightsError("no network")):
+        assert UNTESTED in warning()
+    assert NEW_CAMERA in warning()
 
 
 @pytest.mark.slow
