@@ -165,10 +165,6 @@ deployments:
         slug: nightly
     work_pool: {name: local-process, work_queue_name: segment, job_variables: *variables} # one at a time, as above
 
-  - name: adapt-gwm # legacy name of segment-footage with adapt_steps
-    entrypoint: pipelines/adapt.py:adapt_footage
-    work_pool: *pool
-
   - name: retrain-on-new-footage
     entrypoint: pipelines/retrain.py:retrain_on_new_footage
     parameters:

@@ -42,8 +42,6 @@ def run(names: list[str], options: list[str]) -> dict[str, str]:
 def main() -> int:
     """Return 1 if a named benchmark lacks its input, and 2 for an unknown name. Options go to the one named."""
     words = sys.argv[1:]
-    if words[:1] == ["fixed_cameras"]:  # the former name of this part of the scoreboard
-        words[:1] = ["scoreboard", "--sets", "fixed-cameras"]
     names = list(itertools.takewhile(lambda word: not word.startswith("-"), words))
     options = words[len(names) :]
     if options and len(names) != 1:

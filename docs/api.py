@@ -21,7 +21,7 @@ from tasks import promotion
 _PIPELINES = [type(it.pipeline) for it in vars(video.presets).values() if isinstance(it, video.PredictorConfig)]
 _SETTINGS = (
     FromMotion,
-    *(kind for kind in _PIPELINES if not kind.__name__.startswith("Legacy")),
+    *(kind for kind in _PIPELINES if not kind.__name__.startswith("FirstStudent")),
     video.Sam2Tracking,
     video.TrackFilter,
 )

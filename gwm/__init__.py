@@ -62,7 +62,7 @@ def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module 'gwm' has no attribute {name!r}")
     require_own_packages()
-    return getattr(import_module("tasks.errors" if name.endswith("Error") else "tasks.watch"), name)
+    return getattr(import_module("tasks.errors" if name.endswith("Error") else "tasks.watch._records"), name)
 
 
 @entry_point()

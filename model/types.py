@@ -15,7 +15,7 @@ from torch import Tensor
 
 from model.errors import InputError
 
-PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "context", "pseudo_label", "tokens", "change"]
+PairPart = Literal["image", "later_image", "flow", "flow_back", "mask", "pseudo_label", "tokens", "change"]
 
 CLEAR_CHANGE = 2.5
 """A pixel that differs from its plate by more than this multiple of the local noise moves."""
@@ -44,7 +44,6 @@ class FramePair:
     flow: from the first to the second, in pixels of the flow's own grid; channel 0 along columns, 1 along rows.
     flow_back: the same from the second to the first.
     mask: Independently moving pixels of the first frame. Only rendered scenes have it; datasets store no masks.
-    context: for a legacy student, the input channels that follow the image.
     pseudo_label: a teacher's mask of the first frame, in 0..255.
     tokens: the cached output of a frozen backbone for the first frame, [rows, columns, c].
     change: how much the first frame differs from its plate, in multiples of the local noise.
@@ -58,7 +57,6 @@ class FramePair:
     flow: Float[Tensor, "2 _ _"] = field(default_factory=_no_flow)
     flow_back: Float[Tensor, "2 _ _"] = field(default_factory=_no_flow)
     mask: Bool[Tensor, "_ _"] = field(default_factory=_no_mask)
-    context: UInt8[Tensor, "_ _ _"] = field(default_factory=_no_image)
     pseudo_label: UInt8[Tensor, "_ _"] = field(default_factory=lambda: _no_mask().byte())
     tokens: Float[Tensor, "_ _ _"] = field(default_factory=lambda: torch.empty(0, 0, 0))
     change: Float[Tensor, "_ _"] = field(default_factory=lambda: torch.empty(0, 0))

@@ -44,7 +44,6 @@ from tasks.training._internal import (
     legacy_size_overrides,
     parse_overrides,
     read_preset,
-    restoring_overrides,
     stored_gap_overrides,
 )
 
@@ -168,7 +167,6 @@ def _fitted_to_footage(
 ) -> tuple[ExperimentConfig, WindowSample | None]:
     """Return the config with the settings that follow from the footage, unless overridden, and its sample."""
     initial = choice.initial_model
-    overrides = (*restoring_overrides(choice.config(), overrides, pins, initial, settings), *overrides)
     config = choice.config(*overrides)
     sample = _sample(config, pins)
     wanted = Training(

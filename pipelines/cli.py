@@ -15,7 +15,6 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from model.errors import GwmError
-from pipelines._legacy import commands as former
 from pipelines.commands import (
     ablate,
     data,
@@ -225,15 +224,12 @@ _COMMANDS = {
 def _register(command: Callable[..., None], example: str, **options: Any) -> None:
     paragraphs = (inspect.getdoc(command) or "").split("\n\n")
     text = "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)  # Typer would keep the line breaks
-    compatible = former.with_former_spelling(former.with_ignored_options(command))
-    app.command(cls=_Command, help=text, epilog=f"Example: {example}", **options)(compatible)
+    app.command(cls=_Command, help=text, epilog=f"Example: {example}", **options)(command)
 
 
 for _group, _commands in _COMMANDS.items():
     for _command, _example in _commands:
         _register(_command, _example, rich_help_panel=_group)
-_register(former.adapt, "gwm adapt holiday.mp4 --model models:/gwm@champion", hidden=True)
-_register(machine.repair_models, "gwm repair-models", hidden=True)
 
 
 def main(on_ready: Callable[[], None] | None = None) -> None:

@@ -10,7 +10,6 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines._legacy.parameters import idle
 from pipelines._reports.scores import join_adapted, publish_scores, score_tables
 from pipelines.masks import choose_predictor, progress_position
 from pipelines.runtime import Progress, load_settings, retried
@@ -46,9 +45,6 @@ _LEAST_IMAGES_FOR_RAY = 64  # with fewer images, starting Ray costs more than it
 
 
 @flow(name="evaluate-model")
-@idle(
-    adapt_rate="adaptation uses the final learning rate of the training", candidates="the last checkpoint is the model"
-)
 def evaluate_model(
     model: str | None,
     benchmark: AnyBenchmarkName,

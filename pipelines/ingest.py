@@ -10,7 +10,6 @@ from prefect.events import emit_event
 from prefect.utilities.annotations import opaque
 
 from pipelines._growth import emit_growth
-from pipelines._legacy.parameters import fields_by_name
 from pipelines._reports.ingest import IngestRates, publish_drift, report_ingest
 from pipelines.runtime import (
     Progress,
@@ -48,7 +47,6 @@ _FULL_RECIPE_NOTICE = (
 
 
 @flow(name="ingest-footage")
-@fields_by_name(recipe=RecipeRequest, policy=IngestPolicy)
 def ingest_footage(
     sources: list[str],
     dataset: str,

@@ -69,7 +69,6 @@ _RESUMABLE = {
     CLOSE_UP_NETWORK.stem: instance_network.NUM_STEPS,
 }
 """With their numbers of steps."""
-_FORMER_NAMES = ("change_network", "foreground_network", "faint_network")  # of the detector
 _SHORT_CLIPS = 4
 _SHORT_STEPS = 40
 _SHORT_COMPOSITES = 20
@@ -86,15 +85,11 @@ def run_recipe(
     manifest: Path | None,
     *,
     short: bool,
-    flow_weights: str | None = None,
     start: Path | None = None,
 ) -> dict[str, Any]:
     """Train the checkpoint ``name`` into the folder ``out`` and return its metrics. ``start`` has initial weights."""
-    name = _current_name(name)
     if start and not (start.is_file() and name in _RESUMABLE):
         raise InputError(f"--start {start} for {name}: expected a weights file of one of {', '.join(_RESUMABLE)}")
-    if flow_weights:
-        sys.stderr.write("--flow-weights has no effect any more, because no training script runs RAFT\n")
     target = out / _BUNDLED[name].name
     settings = load_settings()
     provenance: dict[str, Any] = {"recipe": name, "short": short, "code_version": code_version()}
@@ -153,13 +148,6 @@ def _train_resumable(
     return instance_network.train_instance_network(labelled, target, checkpoint, provenance, num_steps, start)
 
 
-def _current_name(name: str) -> str:
-    if name not in _FORMER_NAMES:
-        return name
-    sys.stderr.write(f"{DETECTOR_NETWORK.stem} has replaced {name}, and is trained instead\n")
-    return DETECTOR_NETWORK.stem
-
-
 def _train_head(files: list[str], work: Path, target: Path, provenance: dict[str, Any]) -> dict[str, float]:
     """Train the head of the preset ``gwm`` from random weights."""
     changes = [
@@ -192,15 +180,13 @@ def _record(model: Path, provenance: dict[str, Any], results: list[TrainingResul
 def main(arguments: list[str] | None = None) -> None:
     """Train one of the bundled checkpoints again, from data verified by SHA-256."""
     parser = argparse.ArgumentParser(prog="python -m pipelines.recipes", description=main.__doc__)
-    parser.add_argument("name", choices=[*_BUNDLED, *_FORMER_NAMES])
+    parser.add_argument("name", choices=list(_BUNDLED))
     parser.add_argument("--out", type=Path, required=True, help="local folder for the checkpoint")
     parser.add_argument("--footage", type=Path, help="local folder of the clips and photos; motion_model needs none")
     parser.add_argument("--manifest", type=Path, help="CSV of your own clips: file, sha256")
     parser.add_argument("--short", action="store_true", help="smoke test on little data; the result is not usable")
-    parser.add_argument("--flow-weights", help=argparse.SUPPRESS)
     parser.add_argument("--start", type=Path, help=f"initial weights for {', '.join(_RESUMABLE)}")
     options = parser.parse_args(arguments)
-    options.name = _current_name(options.name)
     logging.basicConfig(format="%(message)s")
     logging.getLogger("tasks.recipes").setLevel(logging.INFO)
     try:
@@ -211,7 +197,6 @@ def main(arguments: list[str] | None = None) -> None:
             options.footage,
             options.manifest,
             short=options.short,
-            flow_weights=options.flow_weights,
             start=options.start,
         )
     except GwmError as error:

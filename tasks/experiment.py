@@ -27,14 +27,6 @@ from pydantic import (
 
 from model.methods import METHODS, MethodConfig
 from model.refinement import RefinementConfig
-from tasks._legacy.settings import (
-    LEGACY_SETTINGS,
-    LEGACY_STUDENT_SETTINGS,
-    legacy_settings,
-    notify_ignored,
-    with_detector_settings,
-    without_settings,
-)
 from tasks._presets import Override, parse_overrides, preset_files, read_preset, with_overrides
 from tasks.credentials import conceal, map_strings, reveal_all
 from tasks.errors import ConfigError
@@ -165,11 +157,6 @@ class ExperimentConfig(_Frozen):
 
     @model_validator(mode="before")
     @classmethod
-    def _drop_legacy_settings(cls, tree: Any) -> Any:
-        return without_settings(tree) if isinstance(tree, Mapping) else tree
-
-    @model_validator(mode="before")
-    @classmethod
     def _conceal_uris(cls, tree: Any) -> Any:
         return map_strings(tree, conceal)  # the config is recorded, and weights may be named by a URI
 
@@ -209,19 +196,7 @@ class ExperimentConfig(_Frozen):
 
     def fingerprint(self) -> str:
         """Return twelve hex digits that change whenever any setting changes."""
-        tree = self.model_dump(mode="json")
-        if self.optimisation.optimiser == "adamw":  # trainings from before this setting keep their ids
-            del tree["optimisation"]["optimiser"]
-        for name in (
-            "sees_faint",
-            "inference_size",
-            "for_streams",
-            "learns_from_head",
-            "learned_from_sam2",
-        ):  # likewise
-            if not tree["method"].get(name):
-                tree["method"].pop(name, None)
-        canonical = reveal_all(json.dumps(tree, sort_keys=True))
+        canonical = reveal_all(json.dumps(self.model_dump(mode="json"), sort_keys=True))
         return hashlib.sha256(canonical.encode()).hexdigest()[:12]
 
 
@@ -240,18 +215,11 @@ def load_experiment(name: str, folder: Path, overrides: Sequence[str | Override]
 
 def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str | Override] = ()) -> ExperimentConfig:
     """Validate a tree of plain values with overrides applied."""
-    parsed = parse_overrides(overrides)
-    merged = with_detector_settings(with_overrides(tree, parsed))
-    for former in legacy_settings(merged):
-        notify_ignored(former, LEGACY_SETTINGS[former])
+    merged = with_overrides(tree, parse_overrides(overrides))
     try:
-        config = ExperimentConfig.model_validate(merged)
+        return ExperimentConfig.model_validate(merged)
     except ValidationError as error:
         raise ConfigError(_explain(error, merged)) from error
-    for key, _ in parsed:
-        if key in LEGACY_STUDENT_SETTINGS and config.method.is_causal:
-            notify_ignored(key, "the student is fine-tuned on whole episodes")
-    return config
 
 
 def _keys_beside(path: Sequence[int | str], tree: Mapping[str, Any]) -> str:

@@ -51,7 +51,7 @@ INNER_ROOMS = {
 """The rooms and files in large rooms: each may import those before it."""
 
 LEAVES = (
-    *("errors", "release", "text", "lazy", "limits", "settings", "experiment", "_presets"),
+    *("errors", "release", "text", "lazy", "limits", "settings", "experiment", "_presets", "experiment_upgrade"),
     *("ingest_options", "object_options", "credentials", "documents", "environment", "local_paths", "orphans"),
 )
 """What lies loose in tasks/, for all rooms. These files import no room."""

@@ -154,11 +154,11 @@ def test_the_wheel_works_with_the_newest_dependencies(wheel: Path, video: Path, 
         command = venv / "bin/gwm"
         assert call(command, "--version") == f"gwm {VERSION}\n"
         call(command, "ingest", video, "--dataset=dataset")
-        assert "fox" in call(command, "show", "dataset")
+        assert "fox" in call(command, "show", "--dataset", "dataset")
         call(command, "train", "--experiment=debug", "--dataset=dataset", "--register=foxes")
         call(command, "segment", video, "--quick")
         assert_found(tmp_path / "segmented/fox/masks")
-        (dataset,) = json.loads(call(command, "status", "dataset", "--json"))["datasets"]
+        (dataset,) = json.loads(call(command, "status", "--dataset", "dataset", "--json"))["datasets"]
         assert (dataset["videos"], dataset["frames"]) == (1, NUM_FRAMES)
     finally:
         shutil.rmtree(venv, ignore_errors=True)  # several GB where uv cannot link to its cache

@@ -26,7 +26,7 @@ from tasks.promotion._internal import review_after_upgrade
 from tasks.registry import find_version, is_no_model
 from tasks.release import VERSION
 from tasks.settings import Settings
-from tasks.training import legacy_overrides, train
+from tasks.training import train
 from tasks.watch import Watcher, WatchOptions
 from tests.releases import unpack
 from tests.resources.make_release import DEFAULT, DEFAULT_HALF, REGIONS, request_json
@@ -142,15 +142,11 @@ def test_a_gwm_champion_stays_only_if_it_is_no_loss_in_the_new_pipeline(then, se
     assert review() is None
 
 
-@pytest.mark.parametrize("release", ["5ddf9ff", "0.4.0", "0.5.0", "0.6.0"])
-def test_an_unfinished_default_training_continues_although_its_teacher_has_changed(
-    then: Path, settings: Settings
-) -> None:
+@pytest.mark.parametrize("release", ["0.6.0"])
+def test_an_unfinished_default_training_continues(then: Path, settings: Settings) -> None:
     begun = unfinished(then, "gwm")
     pins = [open_dataset("keyframe_dataset").pin]
-    given = settings_of((*DEFAULT, *DEFAULT_HALF))
-    overrides = legacy_overrides(load_experiment("gwm", EXPERIMENTS), given, pins, None, settings)
-    experiment = load_experiment("gwm", EXPERIMENTS, overrides)
+    experiment = load_experiment("gwm", EXPERIMENTS, settings_of((*DEFAULT, *DEFAULT_HALF)))
     label_datasets(experiment, pins, settings)
     result = train(experiment, "keyframe_dataset", None, settings)
     assert (result.training_id, result.resumed_from_step, result.num_steps) == (begun, 2, 60)

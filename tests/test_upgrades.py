@@ -121,8 +121,7 @@ def test_a_training_that_was_cut_short_goes_on_by_the_same_command(then: Path, s
 
 
 def test_a_finished_training_is_not_repeated(release: str, settings: Settings) -> None:
-    choice = ("--set", "recording.checkpoint_choice=stability") if release == FIRST else ()
-    result = train_again(settings, *choice)
+    result = train_again(settings)
     assert (result.already_finished, result.registered_as, result.registered_version) == (True, "birds", 1)
 
 
@@ -228,7 +227,7 @@ def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: 
 def test_pseudo_labels_can_still_be_read(then: Path) -> None:
     """Training no longer looks for them, because their folder does not name the teacher's weights."""
     (window,) = sample_windows([open_dataset("camera_dataset")], 2400).windows
-    labels = read_pseudo_labels(window, "no-features-quick")
+    labels = read_pseudo_labels(window, "no-features-quick-0.2.0")
     masks = np.stack([np.asarray(Image.fromarray(each).resize((80, 48))) > 127 for each in labels])
     square = np.stack([np.roll(np.pad(np.ones((16, 16), bool), ((16, 16), (4, 60))), 2 * t, 1) for t in range(24)])
     assert (masks & square).sum() / (masks | square).sum() > 0.8

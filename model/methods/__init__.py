@@ -6,16 +6,16 @@ from collections.abc import Callable
 
 from model.methods._detector import Detector as _Detector
 from model.methods._detector import DetectorConfig as _DetectorConfig
-from model.methods._former import LegacyStudent
 from model.methods.amd import Amd, AmdConfig
 from model.methods.amd_dino import AmdDino, AmdDinoConfig
 from model.methods.base import Method, MethodConfig
+from model.methods.first_student import FirstStudent, FirstStudentConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.gwm_cue import GwmCue, GwmCueConfig
 from model.methods.imas import Imas, ImasConfig
 from model.methods.imas_dino import ImasDino, ImasDinoConfig
 from model.methods.motion import Motion, MotionConfig
-from model.methods.realtime import Student, StudentConfig
+from model.methods.realtime import RealtimeConfig, RealtimeModel, StudentConfig
 from model.methods.things import ObjectnessHead, Things, ThingsConfig
 
 METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
@@ -27,7 +27,8 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "motion_network": (MotionConfig, Motion),
     "gwm_cue": (GwmCueConfig, GwmCue),
     "things": (ThingsConfig, Things),
-    "realtime": (StudentConfig, lambda config: (Student if config.is_causal else LegacyStudent)(config)),
+    "realtime": (RealtimeConfig, RealtimeModel),
+    "first_student": (FirstStudentConfig, FirstStudent),
     "detector": (_DetectorConfig, _Detector),
 }
 """Config class and network class of each method, by name. The first is the default."""
@@ -40,12 +41,13 @@ def build_method(config: MethodConfig) -> Method:
 
 __all__ = [
     "METHODS",
+    "FirstStudent",
     "GwmCueConfig",
-    "LegacyStudent",
     "Method",
     "MethodConfig",
     "ObjectnessHead",
-    "Student",
+    "RealtimeConfig",
+    "RealtimeModel",
     "StudentConfig",
     "Things",
     "build_method",

@@ -24,7 +24,7 @@ from model.networks.patch_features import PatchFeatures
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 if TYPE_CHECKING:
-    from model.networks.dino_segmenter import DinoConfig
+    pass
 
 _SHAPE = (9, 16)  # aspect ratio that samples are resized to, so that they can be batched
 
@@ -148,11 +148,6 @@ class Things(Method):
     def backbone(self) -> PatchFeatures:
         """The attached backbone, which another head may share."""
         return self._backbone[0]
-
-    def reads_tokens_of(self, other: DinoConfig) -> bool:
-        """Return whether the deepest tokens of another model are the features of this head."""
-        is_same = other.features_sha256 is not None and other.features_sha256 == self.config.features_sha256
-        return is_same and other.blocks[-1] == len(self._backbone[0].vit.blocks)
 
     def _masks(self, features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b 2 h w"]:
         objectness = self.head(features).float().sigmoid()

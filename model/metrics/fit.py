@@ -1,31 +1,18 @@
-"""A label-free score of a mask: how well it fits the edges of its image and explains its optical flow.
-
-Either part misleads on its own. Optical flow is blurred and includes shadows and spray, so it favours oversized masks;
-any object has edges, whether it moves or not. The gate uses ``edge_contrast`` as a part of ``mask_quality``.
-"""
+"""Edge contrast, a label-free score of a mask: any object has edges, whether it moves or not."""
 
 from __future__ import annotations
 
 import cv2
 import numpy as np
-import torch
-from jaxtyping import Bool, Float
+from jaxtyping import Bool
 from torch import Tensor
 
 from model.images import similar_size
-from model.losses.flow_reconstruction import fold_flow, mixture_loss
 from model.masks import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask
 
 _EDGE_SIZE = (256, 448)
-_FLOW_SIZE = (64, 96)
 _HALF_CONTRAST = 60.0  # the Sobel response that scores 0.5: a step of 15 levels in 8-bit CIELAB
-_EDGE_WEIGHT = 2 / 3
-
-
-def mask_fit(mask: Bool[Tensor, "h w"], image: Image, flow: Float[Tensor, "2 H W"]) -> float:
-    """Return the weighted mean of ``edge_contrast`` and ``explained_flow``, 0..1; 0 for an empty or a full mask."""
-    return _EDGE_WEIGHT * edge_contrast(mask, image) + (1 - _EDGE_WEIGHT) * explained_flow(mask, flow)
 
 
 def edge_contrast(mask: Bool[Tensor, "h w"], image: Image) -> float:
@@ -39,11 +26,3 @@ def edge_contrast(mask: Bool[Tensor, "h w"], image: Image) -> float:
     length = np.linalg.norm(normal, axis=0).round(3)  # resizing leaves rounding errors inside a mask
     across = np.linalg.norm((gradient * normal[..., None]).sum(0), axis=2) / length.clip(1e-3)
     return float((length * across / (across + _HALF_CONTRAST)).sum() / max(length.sum(), 1e-3))
-
-
-def explained_flow(mask: Bool[Tensor, "h w"], flow: Float[Tensor, "2 H W"]) -> float:
-    """Return the fraction of the residual of one quadratic motion that a second one, inside the mask, removes."""
-    inside, *components = (crop_mask(each.float().nan_to_num(), WHOLE_FRAME, _FLOW_SIZE) for each in (mask, *flow))
-    folded = fold_flow(torch.stack(components)[None], _FLOW_SIZE, "quadratic")
-    left = 2 * inside.numel() * mixture_loss(torch.stack([1 - inside, inside])[None], folded)
-    return float(((folded.energy[0] - left) / folded.energy[0].clamp_min(1e-3)).clamp(0, 1))

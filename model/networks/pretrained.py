@@ -16,7 +16,7 @@ import torch
 from torch import Size, Tensor, nn
 
 from model.errors import WeightsError
-from model.networks.frozen_vit import HEAD_CHANNELS, FrozenVit
+from model.networks.frozen_vit import FrozenVit
 
 State = Mapping[str, Tensor]
 
@@ -223,26 +223,6 @@ _VITS = {
     (384, 12, 14): "dinov2-vit-s14",  # DINOv2, table 17
     (768, 12, 14): "dinov2-vit-b14",
 }
-
-
-def build_vit(state: State) -> nn.Module:
-    """Build timm's trainable transformer of the sizes that ``state`` has; its own weights are random."""
-    import timm
-
-    sizes = FrozenVit(state)
-    side = math.isqrt(state["pos_embed"].shape[1])
-    return timm.models.VisionTransformer(
-        img_size=side * sizes.patch_size,
-        patch_size=sizes.patch_size,
-        embed_dim=sizes.channels,
-        depth=len(sizes.blocks),
-        num_heads=max(1, sizes.channels // HEAD_CHANNELS),
-        init_values=1.0 if "blocks.0.ls1.gamma" in state else None,
-        reg_tokens=state["reg_token"].shape[1] if "reg_token" in state else 0,
-        no_embed_class=state["pos_embed"].shape[1] == side**2,
-        num_classes=0,
-        dynamic_img_size=True,
-    )
 
 
 def _swin(state: State) -> tuple[str | None, nn.Module]:

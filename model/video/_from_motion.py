@@ -5,26 +5,24 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Iterable, Iterator
-from dataclasses import InitVar, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 
 from model.masks import Image
 from model.video._chunk import Chunk, ChunkResult, Networks, Observer, Pipeline
 from model.video._familiarity import UNFAMILIAR, is_unfamiliar
-from model.video._former import WithFormerSettings
 from model.video._inset import cropped, find_inset, pasted
 from model.video._scene import Facts, Measurement, Scene
 from model.video._steps import Plan, run_steps, track
 from model.video.camera import CameraEstimation
 from model.video.cues.background_subtraction import BackgroundSubtraction
 from model.video.cues.motion import MotionSegmentation
-from model.video.tracking.instances import InstanceTracking
 from model.video.tracking.multi_object import MultiObjectTracking
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
-class FromMotion(Pipeline, WithFormerSettings):
+class FromMotion(Pipeline):
     """Measures a chunk, runs the steps that a subclass plans for it, and tracks the objects."""
 
     camera: CameraEstimation | None = field(default_factory=CameraEstimation)
@@ -37,8 +35,6 @@ class FromMotion(Pipeline, WithFormerSettings):
     """Whether it does. The masks of a user's motion network are left as they are."""
     static_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
     """Assigns the ids, whether the camera is static or not."""
-    tracking: InitVar[InstanceTracking] = InstanceTracking()  # noqa: RUF009
-    """Deprecated, and without effect."""
 
     @property
     def max_side_px(self) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import InitVar, dataclass, field
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from model.masks import Image
@@ -14,16 +14,14 @@ from model.video._chunk import (
     Observer,
     Pipeline,
 )
-from model.video._former import WithFormerSettings
 from model.video._spool import FrameSpool
 from model.video.cues.segments import ImageSegmentation
 from model.video.foreground import ForegroundDetection
-from model.video.tracking.instances import InstanceTracking
 from model.video.tracking.multi_object import MultiObjectTracking
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrainedMethod(Pipeline, WithFormerSettings):
+class TrainedMethod(Pipeline):
     """A model of GWM, AMD or IMAS segments every frame, and motion selects the foreground segments."""
 
     reports_progress: ClassVar[bool] = False
@@ -32,10 +30,6 @@ class TrainedMethod(Pipeline, WithFormerSettings):
     """Runs the model and selects the foreground."""
     object_tracking: MultiObjectTracking = field(default_factory=MultiObjectTracking)
     """Splits the foreground into objects."""
-    tracking: InitVar[InstanceTracking] = InstanceTracking()  # noqa: RUF009
-    """Deprecated, and without effect."""
-    tracking_seconds: InitVar[float] = 0.125
-    """Likewise."""
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer

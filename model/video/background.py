@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 
 import cv2
@@ -34,11 +33,6 @@ class Background:
     """The 80th percentile of its deviation from the plate, which is large on water and foliage."""
     support: UInt8[np.ndarray, "h w"]
     """Fraction of the samples, of 255, in which it was not excluded. At 0, the plate may show an object."""
-
-    def warped(self, transform: Float[np.ndarray, "2 3"], frame: Image) -> Background:
-        """Return the model as ``frame`` sees it, whose camera has moved by an affine ``transform``."""
-        spread, support = (warp_affine(part, transform) for part in (self.spread, self.support))
-        return Background(plate=warp_affine(self.plate, transform, frame), spread=spread, support=support)
 
 
 def evenly_spaced(num_frames: int) -> list[int]:
@@ -85,15 +79,6 @@ def match_exposure(image: Image, target: Image) -> Image:
     ratios = np.sort((wanted.astype(np.float32, order="C") + 4) / (present + np.float32(4)))  # faster than np.median
     middle = ratios.shape[1] // 2
     return np.asarray(cv2.transform(image, np.diag((ratios[:, middle] + ratios[:, ~middle]) / 2)), np.uint8)
-
-
-def network_input(
-    frame: Image, neighbours: Sequence[Image], background: Background, prior: Float[np.ndarray, "h w"]
-) -> UInt8[np.ndarray, "11 h w"]:
-    """Stack what ``ChangeNetwork`` sees. ``neighbours`` are an earlier and a later frame, aligned with ``frame``."""
-    changes = [difference(frame, neighbour) for neighbour in neighbours]
-    colours = [*cv2.split(frame), *cv2.split(match_exposure(background.plate, frame))]
-    return np.stack([*colours, background.spread, *changes, (255 * prior).astype(np.uint8), background.support])
 
 
 def warp_affine(image: np.ndarray, transform: Float[np.ndarray, "2 3"], fill: Image | None = None) -> np.ndarray:

@@ -9,7 +9,7 @@ from itertools import groupby, pairwise
 
 import cv2
 import numpy as np
-from jaxtyping import Bool, Float
+from jaxtyping import Bool, Float, UInt8
 
 from model.masks import Image, Mask
 from model.video._batching import in_parallel
@@ -299,3 +299,17 @@ def relative(source: Transform, target: Transform) -> Transform:
 
 def _composed(first: Transform, second: Transform) -> Transform:
     return first if second is IDENTITY else np.asarray(second @ np.vstack([first, (0, 0, 1)]))
+
+
+def aligned_samples(
+    stretch: Stretch, objects: Sequence[Bool[np.ndarray, "h w"]] = (), *, has_margin: bool = True
+) -> tuple[UInt8[np.ndarray, "n h w 3"], Bool[np.ndarray, "n h w"]]:
+    """Return the ``evenly_spaced`` frames and their ``objects`` as the camera of the middle frame sees them."""
+    samples = evenly_spaced(len(stretch.frames))
+    backs = [relative(stretch.transforms[index], IDENTITY) for index in samples]
+    aligned = np.stack([warp_affine(stretch.images[i], back) for i, back in zip(samples, backs, strict=True)])
+    excluded = np.zeros(aligned.shape[:3], bool)
+    for number, mask in enumerate(each.view(np.uint8) for each in objects):
+        widened = cv2.dilate(mask, np.ones((5, 5), np.uint8)) if has_margin else mask
+        excluded[number] = warp_affine(widened, backs[number]) > 0
+    return aligned, excluded

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import InitVar, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
 
@@ -80,18 +80,6 @@ class Default(FromMotion):
     long_static_seconds: float = 0.0
     """From this duration on, a chunk with a static camera and at least 32 frames gets these cues only in the 24 frames
     of which its plate is made. Background subtraction alone segments the other frames."""
-    long_moving_seconds: InitVar[float] = 4.5
-    """Deprecated, and without effect."""
-    weak_motion: InitVar[object] = None
-    """Likewise."""
-    paused_objects: InitVar[object] = True
-    """Deprecated. None sets ``adds_proposals`` to False."""
-
-    def __post_init__(self, *values: object) -> None:
-        *others, paused_objects = values
-        if paused_objects is None:
-            object.__setattr__(self, "adds_proposals", False)
-        super().__post_init__(*others, paused_objects or True)
 
     def segment(
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer

@@ -11,7 +11,7 @@ from model.video._flow import FlowConfig
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.trained import TrainedCue
-from model.video.former import LegacyRealtime
+from model.video.first_student import FirstStudentPipeline
 from model.video.pipelines import Default, Guided, GuidedResting, Resting, TrainedMethod, WithoutFeatures
 from model.video.realtime import Realtime
 from model.video.refinement import LearnedRefinement
@@ -79,8 +79,8 @@ REFINED_METHOD = PredictorConfig(name="refined-method", pipeline=TrainedMethod(r
 REALTIME = PredictorConfig(name="realtime", pipeline=Realtime())
 """The bundled real-time model, or one that was fine-tuned from it."""
 
-LEGACY_REALTIME = PredictorConfig(name="realtime", pipeline=LegacyRealtime(refinement=_COARSE))
-"""A legacy student. Its masks are refined only while the camera moves."""
+FIRST_STUDENT = PredictorConfig(name="realtime", pipeline=FirstStudentPipeline(refinement=_COARSE))
+"""A real-time model from before 0.4.0. Its masks are refined only while the camera moves."""
 
 
 _DETECTOR = PredictorConfig(

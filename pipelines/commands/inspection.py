@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from pipelines._legacy.commands import description_with_former_keys
 from pipelines.commands.data import DatasetUri
 from pipelines.commands.tables import print_json, print_table, readable_bytes
 from tasks.text import plural
@@ -29,7 +28,7 @@ def show(
 
     found = describe_dataset(dataset, version)
     if as_json:
-        print_json(description_with_former_keys(found))
+        print_json(found)
         return
     shown = found.version
     typer.echo(

@@ -1,4 +1,4 @@
-"""``gwm up``, ``gwm down``, ``gwm status``, ``gwm repair-models`` and ``gwm doctor``."""
+"""``gwm up``, ``gwm down``, ``gwm status`` and ``gwm doctor``."""
 
 from __future__ import annotations
 
@@ -85,18 +85,6 @@ def status(
     print_table(found.runs, title="flow runs (UTC)")
     print_table(found.champions, title="champions")
     print_table(found.datasets, title="datasets (UTC)")
-
-
-def repair_models() -> None:
-    """Repackage the registered models of earlier releases, so that MLflow can serve them safely.
-
-    Their requirements name `gwm`, which on PyPI is an unrelated package. Weights, versions and aliases do not change.
-    """
-    from pipelines.runtime import load_settings
-    from tasks import registry
-
-    repaired = [model.reference for model in registry.repair_models(load_settings())]
-    typer.echo(f"repaired {', '.join(repaired)}" if repaired else "no registered model needs a repair")
 
 
 def doctor(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import asdict, replace
 from typing import Any
 
-from pipelines._legacy.commands import renamed
 from pipelines.commands.cost import cost_lines
 from pipelines.runtime import ConsoleProgress, load_settings
 from tasks.dataset import present_videos
@@ -37,7 +36,7 @@ def plan_footage(
         "recipe": recipe.model_dump(mode="json"),
         "videos": [asdict(line) for line in lines],
         "ignored_files": dict(plan.ignored_files),
-        "totals": [renamed(asdict(total), num_unknown="num_untold") for total in plan_totals(lines)],
-        "cost": None if estimated is None else renamed(asdict(estimated), num_unknown="num_untold"),
+        "totals": [asdict(total) for total in plan_totals(lines)],
+        "cost": None if estimated is None else asdict(estimated),
         "cost_lines": [] if estimated is None else cost_lines(estimated),
     }

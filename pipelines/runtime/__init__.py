@@ -17,7 +17,7 @@ from pipelines.runtime._password import password_file, write_client_script
 from pipelines.runtime._preset import AUTO, MethodName, default_preset
 from pipelines.runtime._progress import ConsoleProgress, Progress, log_step, publish_facts, publish_table
 from pipelines.runtime._refusals import tidy_refusals
-from pipelines.runtime._retries import RETRY_TRANSIENT, read_pending_sources, retried
+from pipelines.runtime._retries import read_pending_sources, retried
 from pipelines.runtime._secrets import guard_secrets
 from pipelines.runtime._temporary_server import guard_temporary_server
 
@@ -29,7 +29,6 @@ __all__ = [
     "AUTO",
     "EXPERIMENTS",
     "PROJECT_ROOT",
-    "RETRY_TRANSIENT",
     "ConsoleProgress",
     "MethodName",
     "Progress",

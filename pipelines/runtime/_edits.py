@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import fields
 from typing import Any
 
 from pipelines.runtime._stored_secrets import references_in
 from tasks.credentials import map_strings
+from tasks.ingest_options import IngestPolicy, RecipeRequest
 
 _VARIABLE = re.compile(r"\{\{ \$(\w+) }}")
 _ABSENT = object()
@@ -24,6 +26,7 @@ _DROPPED_DEFAULTS: dict[str, dict[str, Any]] = {
     "train-imas": {"experiment": "imas_davis16"},
 }
 """Parameters that releases up to 0.4.0 deployed, and that prefect.yaml no longer has."""
+_IGNORED_PARAMETERS = {("evaluate-model", "adapt_rate"), ("evaluate-model", "candidates")}
 
 
 def with_variables(tree: Any, variables: Mapping[str, str]) -> Any:
@@ -68,6 +71,19 @@ def former_defaults(template: Mapping[str, Any], present: Mapping[str, Any]) -> 
         "work_queue_name": present["work_queue_name"],
         **({"job_variables": {"env": resolved}} if resolved else {}),
     }
+
+
+def upgraded_parameters(name: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the stored parameters of a deployment without those that its flow took up to 0.6.0.
+
+    ``ingest-footage`` also took each field of ``recipe`` and ``policy`` by its own name.
+    """
+    upgraded = {key: value for key, value in parameters.items() if (name, key) not in _IGNORED_PARAMETERS}
+    for group, kind in (("recipe", RecipeRequest), ("policy", IngestPolicy)) if name == "ingest-footage" else ():
+        flat = {each.name: upgraded.pop(each.name, None) for each in fields(kind)}
+        if given := {key: value for key, value in flat.items() if value is not None}:
+            upgraded[group] = upgraded.get(group, {}) | given
+    return upgraded
 
 
 def job_variables_of(template: Mapping[str, Any]) -> dict[str, Any]:

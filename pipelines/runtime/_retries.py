@@ -35,18 +35,11 @@ def is_retryable(task: object, task_run: object, state: Any) -> bool:
 
 class _RetryOptions(TypedDict):
     retry_condition_fn: Any
-
-
-class _AllRetryOptions(_RetryOptions):
     retries: int
     retry_delay_seconds: list[float]
 
 
-RETRY_TRANSIENT: _RetryOptions = {"retry_condition_fn": is_retryable}
-"""Options for a ``@task`` with retries that exclude permanent errors from them."""
-
-
-def retried(*delays: float) -> _AllRetryOptions:
+def retried(*delays: float) -> _RetryOptions:
     """Return the options for a ``@task`` that is retried after each of ``delays`` seconds.
 
     An interactive command prints a warning before each retry, and the error after the last one. A deployment's run is

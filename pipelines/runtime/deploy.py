@@ -29,7 +29,7 @@ from prefect.exceptions import ObjectNotFound
 from prefect.flows import Flow, load_flow_from_entrypoint
 from prefect.workers.process import ProcessWorker
 
-from pipelines.runtime._edits import differences, former_defaults, job_variables_of, with_edits
+from pipelines.runtime._edits import differences, former_defaults, job_variables_of, upgraded_parameters, with_edits
 from pipelines.runtime._entries import Entry, parse_entry
 from pipelines.runtime._environment import load_settings
 from pipelines.runtime._stored_secrets import CLEAR_TEXT, clear_secrets, references_in, without_references
@@ -49,6 +49,7 @@ _NOT_MERGED = (
     "{}: deployed by `prefect deploy`, because prefect.yaml has keys or placeholders of your own there. "
     "That resets edits on the server, so make them in the file"
 )
+_REMOVED = ("adapt-gwm", "pipelines/adapt.py:adapt_footage")  # deployed up to 0.6.0
 
 _Tree = dict[str, Any]
 
@@ -94,6 +95,10 @@ def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]
         for name, value in deployment_variables(load_settings()).items()
     }
     lines = [_PLACES.format(**variables), *_secret_warnings(client, deployments)]
+    for each in deployments:
+        if (each.name, each.entrypoint) == _REMOVED:
+            client.delete_deployment(each.id)
+            lines.append(f"deleted {each.name}: run segment-footage with adapt_steps instead")
     others = []
     for template in templates:
         if entry := parse_entry(template, variables):
@@ -157,6 +162,7 @@ def _deploy(client: SyncPrefectClient, entry: Entry, template: _Tree, variables:
 
     present = {name: getattr(deployment, name) for name in defaults["values"]}
     values = with_edits(record["values"] if record else former_defaults(template, present), present, defaults["values"])
+    values = values | {"parameters": upgraded_parameters(entry.name, values["parameters"])}
     description = (flow.description or "") + _RECORD.format(json.dumps(defaults).replace(">", "\\u003e"))
     if description != deployment.description or any(getattr(deployment, name) != code[name] for name in code):
         fields = code | values | {"description": description, "work_pool_name": deployment.work_pool_name}

@@ -56,17 +56,12 @@ def write_pseudo_labels(window: Window, teacher: str, probabilities: UInt8[np.nd
 
 
 def read_pseudo_labels(window: Window, teacher: str, array: str = "probabilities") -> UInt8[np.ndarray, "t ..."]:
-    """Return the pseudo-labels of a window; raises DatasetError if they are missing or damaged.
-
-    The bare name of a teacher, in place of its key, reads what release 0.2.0 stored.
-    """
+    """Return the pseudo-labels of a window; raises DatasetError if they are missing or damaged."""
     return _read(window, teacher, array)
 
 
 def _read(window: Window, teacher: str, array: str, *, is_optional: bool = False) -> np.ndarray:
     file = label_file(window, teacher)
-    legacy = label_file(window, f"{teacher}-0.2.0")
-    file = legacy if with_retries(legacy.exists) else file
     if not with_retries(file.exists):
         raise DatasetError(f"{window} has no pseudo-labels at {file.uri}: gwm train and gwm retrain compute them")
     content = with_retries(file.read_bytes)

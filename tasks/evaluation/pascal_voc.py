@@ -24,7 +24,6 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from tasks._legacy.settings import tell
 from tasks.compute import prefetched
 from tasks.decoding.annotations import WHITE, decode_labels
 from tasks.decoding.images import decode_image
@@ -116,14 +115,7 @@ def checkpoint_of(out: Location, model_uri: str, names: Sequence[str], settings:
     """Return the checkpoint of this fine-tuning, named by a hash of weights, training images and settings."""
     weights = read_description(location(model_uri))["weights_sha256"]
     digest = hashlib.sha256(repr((weights, names, settings)).encode()).hexdigest()
-    checkpoint = out / f"voc2012-{digest[:12]}.pt"
-    nameless = out / "voc2012.pt"
-    if nameless.exists() and not checkpoint.exists():
-        tell(
-            f"{nameless.uri} does not record its model, so training restarts: if it belongs to {model_uri}, stop, "
-            f"rename it to {checkpoint.name}, and run the command again"
-        )
-    return checkpoint
+    return out / f"voc2012-{digest[:12]}.pt"
 
 
 class VocSplit:

@@ -10,13 +10,12 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.methods import LegacyStudent, Student
+from model.methods import RealtimeModel
 from model.methods._internal import Detector, FrameDetector, decoded_cells
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, ForegroundNetwork
 from model.networks.small_unet import folded
 from model.video.foreground import ForegroundDetection
 from tasks.errors import InputError
-from tasks.prediction._former import legacy_graph
 from tasks.registry import LoadedModel
 from tasks.release import VERSION
 from tasks.storage import Location
@@ -76,20 +75,17 @@ def export_onnx(model: LoadedModel, target: Location) -> dict[str, str]:
     import onnx  # only this command needs it
 
     more = {}
-    if isinstance(student := model.method, LegacyStudent):
-        network, example, axes, max_pixels = legacy_graph(student)
-        examples: tuple[Tensor, ...] = (example,)
-    elif isinstance(student, Detector):
-        network = _Detections(folded(student.network).cpu())
-        examples = torch.zeros(1, 80, 112, 3), torch.ones(1, 80, 112, 3)
+    if isinstance(method := model.method, Detector):
+        network: nn.Module = _Detections(folded(method.network).cpu())
+        examples: tuple[Tensor, ...] = torch.zeros(1, 80, 112, 3), torch.ones(1, 80, 112, 3)
         axes = _DETECTOR_AXES
-        max_pixels = int(student.max_pixels)
-        more = {"threshold": f"{float(student.threshold):.3f}"}
-    elif isinstance(student, Student):
-        network = _WithSigmoids(student.network.folded().cpu())
+        max_pixels = int(method.max_pixels)
+        more = {"threshold": f"{float(method.threshold):.3f}"}
+    elif isinstance(method, RealtimeModel):
+        network = _WithSigmoids(method.network.folded().cpu())
         examples = (torch.zeros(1, 80, 112, NUM_FEATURES),)
         axes = _AXES
-        max_pixels = student.config.max_pixels or ForegroundDetection.max_pixels
+        max_pixels = method.config.max_pixels or ForegroundDetection.max_pixels
     else:
         raise InputError(
             f"got a model of the method {model.experiment.method.name}, whose masks need more than one network pass: "

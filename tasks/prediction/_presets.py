@@ -12,7 +12,7 @@ from pathlib import Path
 import torch
 
 from model.errors import InputError
-from model.methods import LegacyStudent, Method, MethodConfig, Student, StudentConfig, Things
+from model.methods import FirstStudent, Method, MethodConfig, RealtimeModel, StudentConfig, Things
 from model.methods._internal import DetectorConfig
 from model.networks.detector_network import DetectorNetwork
 from model.networks.foreground_network import ForegroundNetwork
@@ -150,7 +150,7 @@ def preset_of_method(
         )
     elif isinstance(method, StudentConfig):
         if not method.is_causal:
-            preset = presets.LEGACY_REALTIME.with_settings(refines_static=bool(crf))
+            preset = presets.FIRST_STUDENT.with_settings(refines_static=bool(crf))
         else:
             preset = presets.REALTIME.with_max_pixels(method.max_pixels) if method.max_pixels else presets.REALTIME
         preset = replace(preset, supervised_teacher="SAM 2" if method.teacher.endswith("-sam2") else None)
@@ -197,7 +197,7 @@ def build_predictor(
         instance_embedding=_instance_embedding(),
         foreground=foreground,
         following=bundled_foreground(device, FOLLOWING_NETWORK),
-        faint=foreground if is_bundled or (isinstance(method, Student) and method.config.sees_faint) else None,
+        faint=foreground if is_bundled or (isinstance(method, RealtimeModel) and method.config.sees_faint) else None,
         instances=instances_of(method, device),
         close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),
@@ -234,14 +234,14 @@ def _preloaded_head(device: str) -> Callable[[], Method]:
 
 
 def _foreground(method: Method, device: str) -> ForegroundNetwork | None:
-    if isinstance(method, Student):
+    if isinstance(method, RealtimeModel):
         return method.network.folded().to(device)
-    return None if isinstance(method, LegacyStudent) else bundled_foreground(device)
+    return None if isinstance(method, FirstStudent) else bundled_foreground(device)
 
 
 def instances_of(method: Method, device: str = "cpu") -> InstanceNetwork:
     """Return the instance network of a model for inference: its own if it has one, or else the bundled one."""
-    own = method.instances if isinstance(method, Student) else None
+    own = method.instances if isinstance(method, RealtimeModel) else None
     return bundled_instances(device) if own is None else folded(own).to(device)
 
 

@@ -3,7 +3,6 @@
 ::
 
     judge_training     compare a new model with its baseline on held-out footage, and write its page
-    gather_evidence    the same comparison for any two models
     decide             Evidence, GateRule -> Decision: a pure function
     apply_gate         decide, record the decision in MLflow, and move the aliases, exactly once
     read_decisions     the history of decisions, with reasons
@@ -34,7 +33,7 @@ from tasks.promotion._ledger import (
 from tasks.promotion._record import DecisionRecord
 
 if TYPE_CHECKING:
-    from tasks.promotion._compare import gather_evidence, measure_collapse, windows_to_measure
+    from tasks.promotion._compare import windows_to_measure
     from tasks.promotion._verdict import Verdict, judge_training, read_verdict
 
 __all__ = [
@@ -52,10 +51,8 @@ __all__ = [
     "can_register_baseline",
     "decide",
     "delete_rejected_versions",
-    "gather_evidence",
     "judge_training",
     "last_judged_version",
-    "measure_collapse",
     "new_share",
     "paired_difference",
     "promote",

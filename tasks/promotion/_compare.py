@@ -11,7 +11,7 @@ import numpy as np
 
 from model.methods._internal import DetectorConfig
 from tasks.compute import select_device
-from tasks.dataset import DatasetPin, open_dataset
+from tasks.dataset import DatasetPin
 from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.prediction import PredictorSpec, preset_of_method
 from tasks.promotion._cues import MIN_AREA
@@ -27,10 +27,10 @@ from tasks.promotion._excerpts import (
     segment_excerpts,
 )
 from tasks.promotion._scoring import MAX_AREA, scoring_of
-from tasks.registry import NO_MODEL, ModelFiles, read_model_files, realtime_files
+from tasks.registry import NO_MODEL, ModelFiles, realtime_files
 from tasks.registry.cameras import can_stream
 from tasks.settings import Settings
-from tasks.training import TEACHERS, TrainingPlan, plan_training, teacher_key
+from tasks.training import TEACHERS, TrainingPlan, teacher_key
 from tasks.training._internal import head_key
 
 Model = ModelFiles | None
@@ -244,32 +244,3 @@ def windows_to_measure(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> set[st
         return set()
     excerpts, _ = choose_excerpts(plan, pins, max_excerpts=Comparison.max_excerpts, num_scored=Comparison.num_scored)
     return {each.window.key for each in excerpts if each.frames == each.window.frames}
-
-
-def gather_evidence(
-    folders: Sequence[str],
-    dataset_uri: str,
-    version: int,
-    *,
-    percent: int | None = None,
-    device: str = "cpu",
-    on_progress: OnProgress = lambda done, total: None,
-) -> Evidence:
-    """Compare the model in the first folder with the champion in the second, if there is one, outside a training.
-
-    Without a teacher, ``percent`` of the videos are held out; by default, those of the challenger's training.
-    """
-    challenger, *others = map(read_model_files, folders)
-    plan = plan_training(challenger.experiment)
-    if percent is not None and not plan.teacher:
-        data = plan.experiment.data.model_copy(update={"held_out_percent": percent})
-        plan = plan_training(plan.experiment.model_copy(update={"data": data}))
-    pins = [open_dataset(dataset_uri, version).pin]
-    settings = Settings().model_copy(update={"device": device})
-    comparison = Comparison(challenger, plan, pins, settings, on_progress, is_decisive=bool(others))
-    return comparison.against(others[0] if others else None)[0]
-
-
-def measure_collapse(folder: str, dataset_uri: str, version: int, *, device: str = "cpu") -> Evidence:
-    """Return evidence by which a model is rejected only if it has collapsed."""
-    return gather_evidence([folder], dataset_uri, version, device=device)

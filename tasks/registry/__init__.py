@@ -61,7 +61,6 @@ if TYPE_CHECKING:
         absolute_reference,
         register_model,
         register_no_model,
-        repair_models,
         resolve_model,
     )
     from tasks.weights import MOTION_MODEL, THINGS_MODEL
@@ -112,7 +111,6 @@ __all__ = [
     "realtime_files",
     "register_model",
     "register_no_model",
-    "repair_models",
     "resolve_model",
     "same_architecture",
     "save_model",

@@ -9,7 +9,7 @@ from pathlib import Path
 from safetensors.torch import load as load_safetensors
 from safetensors.torch import save as save_safetensors
 
-from model.methods import StudentConfig
+from model.methods import RealtimeConfig
 from tasks.experiment import ExperimentConfig
 from tasks.registry._model_files import DESCRIPTION_FILE, WEIGHTS_FILE, ModelFiles, is_model, read_model_files
 from tasks.registry._versions import ARTIFACT_NAME
@@ -32,7 +32,7 @@ def bundled_files(network: Path = DETECTOR_NETWORK) -> dict[str, bytes]:
     state = load_safetensors(network.read_bytes())
     for_masks = {name: value for name, value in state.items() if not name.startswith("detector")}
     weights = save_safetensors({f"network.{name}": value for name, value in for_masks.items()})
-    experiment = ExperimentConfig(name=REALTIME, method=StudentConfig(network="causal"))
+    experiment = ExperimentConfig(name=REALTIME, method=RealtimeConfig())
     description = {
         "format": 1,
         "experiment": experiment.model_dump(mode="json", include={"name", "method"}),

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import torch
-from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
+from pydantic import BaseModel, ConfigDict, ValidationError
 from safetensors import SafetensorError
 from safetensors.torch import load as load_safetensors
 from safetensors.torch import save as save_safetensors
@@ -31,11 +31,11 @@ from torch import Tensor
 from model.foreground import SegmentRoles
 from model.methods import Method, Things, build_method
 from model.weights import fit_state_dict
-from tasks._legacy.settings import LEGACY_PROVENANCE_KEYS, without_keys
 from tasks.dataset import DatasetPin
 from tasks.documents import load_json
 from tasks.errors import GwmError, ModelNotFoundError, NewerReleaseError, WeightsError, printable
 from tasks.experiment import ExperimentConfig
+from tasks.experiment_upgrade import upgraded
 from tasks.release import refuse_newer
 from tasks.storage import Location, hash_file, location
 from tasks.weights import MOTION_MODEL, THINGS_MODEL, model_location
@@ -81,7 +81,7 @@ class Provenance(BaseModel):
     mlflow_run_id: str | None = None
     code_version: str | None = None
     checkpoint: str | None = None
-    """Legacy: how an earlier release selected the checkpoint. None means the last checkpoint."""
+    """How the checkpoint was selected. None means the last one."""
     created: str | None = None
     """Time of saving, ISO 8601 in UTC; filled in when left out."""
 
@@ -90,11 +90,6 @@ class Provenance(BaseModel):
         """All datasets of the training; none for an imported model."""
         first = [DatasetPin(uri=self.dataset_uri, version=self.dataset_version or 0)] if self.dataset_uri else []
         return [*first, *self.joint_datasets]
-
-    @model_validator(mode="before")
-    @classmethod
-    def _drop_legacy_keys(cls, record: Any) -> Any:
-        return without_keys(record, LEGACY_PROVENANCE_KEYS) if isinstance(record, Mapping) else record
 
 
 class _Description(BaseModel):
@@ -299,8 +294,15 @@ def read_description(folder: Location) -> dict[str, Any]:
         provenance = description.get("provenance")
         writer = provenance.get("code_version") if isinstance(provenance, dict) else None
         refuse_newer(description["format"], _FORMAT, file.uri, writer)
+        description = _upgraded(description)
         _Description.model_validate(description)
     return description
+
+
+def _upgraded(description: dict[str, Any]) -> dict[str, Any]:
+    """The first release also listed the checkpoints from which it had chosen the model."""
+    provenance = {key: value for key, value in description["provenance"].items() if key != "candidates"}
+    return description | {"experiment": upgraded(description["experiment"]), "provenance": provenance}
 
 
 def _checked_file(folder: Location, name: str) -> Location:

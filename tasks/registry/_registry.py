@@ -26,7 +26,7 @@ from pathlib import Path
 
 from tasks.errors import ModelNotFoundError, StorageError
 from tasks.registry._bundled import NO_MODEL, REALTIME, bundled_files, is_bundled, no_model_files
-from tasks.registry._former import lists_gwm, make_safe, requires_pypi_gwm
+from tasks.registry._former import lists_gwm, make_safe
 from tasks.registry._model_files import (
     DESCRIPTION_FILE,
     DamagedModelError,
@@ -103,12 +103,6 @@ def register_no_model(settings: Settings, *, name: str, realtime: bool = False) 
     log_model(run, location(_cached(files[DESCRIPTION_FILE], settings, partial(_write_files, files))))
     run.set_status("FINISHED")
     return register_model(settings, name=name, run_id=run.run_id)
-
-
-def repair_models(settings: Settings) -> list[RegisteredModel]:
-    """Repackage, in place, the versions that require ``gwm`` from PyPI, and return them; weights do not change."""
-    unsafe = [model for model in list_models(settings) if requires_pypi_gwm(model.artifact_uri, settings)]
-    return [model for model in unsafe if model.run_id and make_safe(model.run_id, model.artifact_uri, settings)]
 
 
 def absolute_reference(reference: str) -> str:

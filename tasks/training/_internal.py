@@ -15,7 +15,6 @@ from tasks.training.data._internal import (
     travel_px,
 )
 from tasks.training.driver._continuation import hold_out, inherited_overrides, stored_gap_overrides
-from tasks.training.driver._former import restoring_overrides
 from tasks.training.driver._scaling import cpu_batch_size, legacy_size_overrides
 from tasks.training.driver._train import registered
 from tasks.training.state._internal import TakenOverError, adopt_curves, one_at_a_time
@@ -39,7 +38,6 @@ __all__ = [
     "read_footage",
     "read_preset",
     "registered",
-    "restoring_overrides",
     "size_px",
     "stored_gap_overrides",
     "teacher_ids",

@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, cast
+from typing import Any
 
 from torch import Tensor
 
-from model._legacy.importer import resolve
-from model.methods import GwmCueConfig, Method, MethodConfig, build_method
+from model.methods import GwmCueConfig, Method, build_method
 from model.methods._internal import Detector, DetectorConfig
 from model.objective import FootageLabels, MaskTerm, MotionMasks, TeacherMasks
 from model.weights import load_state_dict
@@ -221,13 +220,8 @@ def _little_footage_warning(plan: TrainingPlan, pins: Pins) -> str | None:
     )
 
 
-def _student(plan: TrainingPlan, config: MethodConfig) -> TrainingPlan:
-    return cast(TrainingPlan, resolve("tasks._legacy.student.plan:student_plan")(plan, config))
-
-
 _BY_METHOD: dict[str, Callable[[TrainingPlan, Any], TrainingPlan]] = {
     "gwm_cue": _cue,
-    "realtime": _student,
     "detector": _detector,
 }
 

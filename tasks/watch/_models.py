@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache, partial
 
-from model.methods import Student
+from model.methods import RealtimeModel
 from model.methods._internal import Detector
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
@@ -75,7 +75,7 @@ def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
     method = load_model(str(resolve_model(reference, settings))).method
     if isinstance(method, Detector):
         return WatchModel(name=reference, network=method.network, max_pixels=int(method.max_pixels), detector=method)
-    if not isinstance(method, Student):
+    if not isinstance(method, RealtimeModel):
         raise InputError(
             f"{reference} cannot run on a live stream: expected a model that this release has trained with "
             "`--experiment realtime` or `--experiment detector`"

@@ -48,23 +48,13 @@ def test_help_fits_one_screen_and_names_every_command() -> None:
     text = CliRunner().invoke(app, ["--help"]).output
     assert len(text.splitlines()) < 24
     assert max(map(len, text.splitlines())) <= 80
-    assert set(COMMANDS) - set(re.findall(r"[a-z-]+", text)) <= {"adapt", "repair-models"}
+    assert set(COMMANDS) <= set(re.findall(r"[a-z-]+", text))
 
 
 def test_common_options_come_first() -> None:
     common, others = CliRunner().invoke(app, ["ingest", "--help"]).output.split("More options")
     assert "--exclude" in common
     assert "--jpeg-quality" in others
-
-
-def test_former_spellings_mean_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    dataset = write_dataset(tmp_path / "dataset", num_frames=(3,))
-    outputs = [CliRunner().invoke(app, ["datasets", *option, dataset]).stdout for option in ([], ["--dataset"])]
-    assert outputs[0] == outputs[1] != ""
-    assert CliRunner().invoke(app, ["datasets", "other", "--dataset", dataset]).exit_code == 2
-    monkeypatch.setattr("pipelines.retrain.retrain_on_new_footage", lambda model, **_: {"name": model})
-    for option in ("--register", "--model"):
-        assert "cats" in CliRunner().invoke(app, ["retrain", "videos", "--dataset", dataset, option, "cats"]).stdout
 
 
 @pytest.mark.parametrize("champion", [None, "models:/cats/1"])
@@ -99,9 +89,9 @@ def test_a_terminal_shows_a_long_path_whole(monkeypatch: pytest.MonkeyPatch, cap
 
 def test_json_prints_unless_it_names_an_output_file(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(3,))
-    for given in (["--json", dataset], ["--json", "--dataset", dataset], [dataset, "--json"]):
+    for given in (["--json", "--dataset", dataset], ["--dataset", dataset, "--json"]):
         assert CliRunner().invoke(app, ["rejected", *given]).stdout.strip() == "[]"
-    CliRunner().invoke(app, ["rejected", dataset, "--json", str(tmp_path / "out")])
+    CliRunner().invoke(app, ["rejected", "--dataset", dataset, "--json", str(tmp_path / "out")])
     assert (tmp_path / "out").read_text() == "[]\n"
     (video := tmp_path / "a.mp4").write_bytes(b"\0\0\0 ftyp")
     assert with_json_value(["--json", str(video)]) == ["--json=-", str(video)]
@@ -116,7 +106,7 @@ def test_piped_output_of_segment_names_the_page(monkeypatch: pytest.MonkeyPatch)
 
 def test_counts_of_one_are_singular(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(3,))
-    assert "\n1 clip of 1 video, " in CliRunner().invoke(app, ["show", dataset]).stdout
+    assert "\n1 clip of 1 video, " in CliRunner().invoke(app, ["show", "--dataset", dataset]).stdout
 
 
 def test_help_imports_nothing_that_takes_seconds() -> None:
@@ -144,7 +134,7 @@ def test_the_installed_script_prints_its_version_and_needs_a_command() -> None:
         ["plan", "video.mp4", "--dataset", "x", "--retry", "ugly"],
         ["evaluate", "--model", "m"],
         ["segment", "video.mp4", "--crf", "ugly"],
-        ["retrain", "video.mp4", "--dataset", "x", "--model", "m", "--benchmark", "davis16"],
+        ["retrain", "video.mp4", "--dataset", "x", "--register", "m", "--benchmark", "davis16"],
         ["tune", "--param", "num_segments", "--dataset", "x", "--segments", "3,four"],
         ["up", "--prefect-port", "70000"],
     ],
@@ -158,13 +148,13 @@ def test_misuse_is_status_2(arguments: list[str]) -> None:
 @pytest.mark.parametrize(
     ("arguments", "environment", "message"),
     [
-        (["datasets", "{tmp}/none"], {}, "no dataset at"),
-        (["show", "{tmp}/none"], {}, "no dataset at"),
+        (["datasets", "--dataset", "{tmp}/none"], {}, "no dataset at"),
+        (["show", "--dataset", "{tmp}/none"], {}, "no dataset at"),
         (["train", "--experiment", "debug"], {}, "debug learns from footage: name a dataset"),
         (["trace", "{tmp}/file.txt"], {}, "no mask, model or frame is there; expected a mask"),
-        (["rejected", "{tmp}/none"], {}, "no dataset at"),
+        (["rejected", "--dataset", "{tmp}/none"], {}, "no dataset at"),
         (
-            ["rejected", "{tmp}/none", "--reason", "ugly"],
+            ["rejected", "--dataset", "{tmp}/none", "--reason", "ugly"],
             {},
             "unknown rejection reason 'ugly': expected all, not_found",
         ),
@@ -192,7 +182,7 @@ def test_an_error_is_one_message_and_status_1(
 
 
 def test_debug_lets_the_exception_through(tmp_path: Path) -> None:
-    result = CliRunner().invoke(app, ["--debug", "datasets", str(tmp_path / "none")])
+    result = CliRunner().invoke(app, ["--debug", "datasets", "--dataset", str(tmp_path / "none")])
     assert type(result.exception).__name__ == "DatasetError"
 
 
@@ -205,7 +195,9 @@ def test_control_characters_in_names_are_escaped(tmp_path: Path) -> None:
     source = "/f/a\nb\t\x1b[31m[bold]\u202e.mp4"
     rejection = Rejection(source=source, stage="hash", reason="not_found", detail="gone\r\n")
     record_rejected(str(tmp_path), [rejection, Rejection(source="/f/b", stage="ingest", reason="corrupt", detail="")])
-    result = CliRunner().invoke(app, ["rejected", str(tmp_path), "--reason", "not_found", "--json", f"{tmp_path}/r"])
+    result = CliRunner().invoke(
+        app, ["rejected", "--dataset", str(tmp_path), "--reason", "not_found", "--json", f"{tmp_path}/r"]
+    )
     assert result.exit_code == 0, result.output
     header, row, count = result.output.splitlines()
     cells = dict(zip(header.split("\t"), row.split("\t"), strict=True))

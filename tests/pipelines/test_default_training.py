@@ -15,7 +15,8 @@ from model.methods import build_method
 from model.video import ChunkResult, Pipeline, PredictorConfig, ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 from model.weights import fit_state_dict, load_state_dict
-from pipelines.request import Retraining, TrainingRequest, resolve
+from pipelines._resolve import resolve
+from pipelines.request import Retraining, TrainingRequest
 from pipelines.runtime import EXPERIMENTS, load_settings
 from pipelines.train import refine_model, train_gwm
 from tasks.dataset import open_dataset, publish
@@ -33,19 +34,17 @@ from tasks.training import (
     RunFolder,
     Training,
     can_fine_tune,
-    continued_overrides,
     held_out,
-    held_out_overrides,
     plan_training,
     plans,
     teacher_key,
     train,
 )
+from tasks.training._internal import hold_out, inherited_overrides
 from tasks.weights import GWM_MODEL
-from tests.tasks.distillation.test_student import frame_of as textured_frame
 from tests.tasks.promotion.test_decide import gains
 from tests.tasks.support.checkpoints import save_small_vit
-from tests.tasks.support.training_data import square_of, write_clip, write_dataset
+from tests.tasks.support.training_data import square_of, textured_frame, write_clip, write_dataset
 
 KNOWN_BACKBONE = f"method.dino.features_sha256={64 * 'a'}"  # so that none is downloaded
 
@@ -242,15 +241,15 @@ def test_settings_that_exclude_each_other_are_explained(preset, override, messag
 def test_a_champion_keeps_its_settings_and_its_held_out_videos(tmp_path):
     given = ["method.num_segments=5", "optimisation.learning_rate=1e-5", "data.held_out_percent=27"]
     preset, trained = (load_experiment("gwm_dinov2", EXPERIMENTS, each) for each in ([], given))
-    assert load_experiment("gwm_dinov2", EXPERIMENTS, continued_overrides(trained, preset)) == trained
+    assert load_experiment("gwm_dinov2", EXPERIMENTS, inherited_overrides(trained, preset)) == trained
     dataset = open_dataset(write_dataset(tmp_path, num_frames=(3,) * 4))
-    assert held_out_overrides(preset, trained, dataset) == ["data.held_out_percent=27"]
+    assert hold_out(preset, trained, dataset) == [("data.held_out_percent", 27)]
 
 
 def test_a_champion_with_frozen_convolutions_is_followed_by_a_training_from_the_bundled_head():
     preset = load_experiment("gwm", EXPERIMENTS)
     champion = load_experiment("gwm", EXPERIMENTS, ["method.dino.decoder=upsampling", "optimisation.seed=7"])
-    wanted = load_experiment("gwm", EXPERIMENTS, continued_overrides(champion, preset))
+    wanted = load_experiment("gwm", EXPERIMENTS, inherited_overrides(champion, preset))
     assert (wanted.method, wanted.optimisation.seed) == (preset.method, 7)
     assert not can_fine_tune(champion, wanted, lambda: True)
     assert plan_training(wanted).bundled().experiment.method.dino.decoder == "upsampling"
@@ -272,7 +271,7 @@ def test_a_training_starts_less_confident_than_the_bundled_head_and_a_retraining
 def test_a_retraining_never_holds_out_all_videos(tmp_path):
     unlucky = held_out(open_dataset(write_dataset(tmp_path, num_frames=(3,) * 8)), 33)
     assert unlucky.videos
-    assert held_out_overrides(load_experiment("debug", EXPERIMENTS), None, unlucky) == ["data.held_out_percent=0"]
+    assert hold_out(load_experiment("debug", EXPERIMENTS), None, unlucky) == [("data.held_out_percent", 0)]
 
 
 @pytest.mark.minutes(cpu=3)

@@ -20,7 +20,7 @@ from tests.architecture import ROOT
 
 FLOWS = [
     *("ingest-footage", "train-gwm", "evaluate-model", "ablate-gwm", "segment-footage"),
-    *("compare-methods", "tune-model", "adapt-gwm"),
+    *("compare-methods", "tune-model"),
     *("train-amd", "train-imas", "refine-model"),
     *("retrain-on-new-footage", "segment-new-footage", "segment-dataset"),
     "verify-dataset",

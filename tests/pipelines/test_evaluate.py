@@ -9,9 +9,9 @@ from pathlib import Path
 import cv2
 import pytest
 
+from pipelines._resolve import require_model_name
 from pipelines.evaluate import evaluate_model
 from pipelines.segment import segment_footage
-from pipelines.train import require_model_name
 from tasks.errors import ConfigError, DatasetError, InputError, StorageError
 from tasks.evaluation import require_writable
 from tests.tasks.support.moving_square import square_clip, write_davis

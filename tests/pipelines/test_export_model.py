@@ -19,12 +19,9 @@ from benchmarks.long_recording import traffic
 from model.video import Stream
 from model.video.background import IDENTITY
 from pipelines.cli import app
-from tasks.prediction import bundled_foreground, export_onnx
-from tasks.registry import load_model
-from tasks.storage import location
+from tasks.prediction import bundled_foreground
 from tests.architecture import LAYERS, ROOT
 from tests.tasks.support.tiny_models import saved_model
-from tests.tasks.support.trained_student import legacy_files, legacy_student
 
 WITHOUT_PROJECT = f"import sys; sys.modules.update(dict.fromkeys({(*LAYERS, 'torch')}))\n"
 RUN = "np.save('masks.npy', list(segment('model.onnx', list(np.load('frames.npy')))))"
@@ -37,20 +34,17 @@ TENSORRT_OPERATORS = {
 
 
 @pytest.fixture(scope="module")
-def exported(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+def exported(tmp_path_factory: pytest.TempPathFactory) -> str:
     folder = tmp_path_factory.mktemp("onnx")
-    paths = {"features": str(folder / "model.onnx"), "inputs": str(folder / "legacy.onnx")}
-    result = CliRunner(env={"GWM_HOME": str(folder)}).invoke(
-        app, ["export-model", "realtime", "--out", paths["features"]]
-    )
+    path = str(folder / "model.onnx")
+    result = CliRunner(env={"GWM_HOME": str(folder)}).invoke(app, ["export-model", "realtime", "--out", path])
     assert result.exit_code == 0, result.output
-    export_onnx(load_model(legacy_files()), location(paths["inputs"]))
-    return paths
+    return path
 
 
 @pytest.mark.slow
-def test_the_documented_code_gives_the_masks_of_a_stream(exported: dict[str, str]) -> None:
-    folder = Path(exported["features"]).parent
+def test_the_documented_code_gives_the_masks_of_a_stream(exported: str) -> None:
+    folder = Path(exported).parent
     frames = [frame[:64, :128] for frame, _ in traffic(28, 6, speed_px=14)]
     np.save(folder / "frames.npy", frames)
     (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/serving.md").read_text().partition("## ONNX")[2], re.S)
@@ -66,39 +60,29 @@ def test_the_documented_code_gives_the_masks_of_a_stream(exported: dict[str, str
     assert (ours & theirs).sum() > 0.99 * (ours | theirs).sum()
 
 
-@pytest.mark.parametrize("name", ["features", "inputs"])
-def test_onnx_runtime_and_opencv_agree_with_torch(
-    exported: dict[str, str], name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_onnx_runtime_and_opencv_agree_with_torch(exported: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ORT_DISABLE_TELEMETRY", "1")
     import onnxruntime
 
-    session = onnxruntime.InferenceSession(exported[name])
-    opencv = cv2.dnn.readNetFromONNX(exported[name])
+    session = onnxruntime.InferenceSession(exported)
+    opencv = cv2.dnn.readNetFromONNX(exported)
     names = [each.name for each in session.get_outputs()]
-    legacy = legacy_student().network.requires_grad_(False)
     for batch, rows, columns in ((1, 48, 80), (2, 64, 96)):
-        if name == "features":
-            found = bundled_foreground()(inputs := torch.randn(batch, rows, columns, 15))
-            expected = [found.logits.sigmoid(), found.stale_logits.sigmoid(), found.distances_px]
-        else:
-            inputs = torch.randint(256, (batch, 10, rows + 5, columns + 1), dtype=torch.uint8)
-            expected = [legacy(inputs).sigmoid()]
+        found = bundled_foreground()(inputs := torch.randn(batch, rows, columns, 15))
+        expected = [found.logits.sigmoid(), found.stale_logits.sigmoid(), found.distances_px]
         opencv.setInput(inputs.numpy())
-        for outputs in (session.run(None, {name: inputs.numpy()}), opencv.forward(names)):
+        for outputs in (session.run(None, {"features": inputs.numpy()}), opencv.forward(names)):
             for output, wanted in zip(outputs, expected, strict=True):
                 np.testing.assert_allclose(output, wanted, atol=1e-7, rtol=1e-3)
 
 
-@pytest.mark.parametrize("name", ["features", "inputs"])
-def test_the_graph_has_nothing_that_tensorrt_is_known_to_refuse(exported: dict[str, str], name: str) -> None:
-    graph = onnx.shape_inference.infer_shapes(onnx.load(exported[name]), strict_mode=True).graph
+def test_the_graph_has_nothing_that_tensorrt_is_known_to_refuse(exported: str) -> None:
+    graph = onnx.shape_inference.infer_shapes(onnx.load(exported), strict_mode=True).graph
     types = {each.name: each.type.tensor_type.elem_type for each in (*graph.value_info, *graph.output)}
     assert {types[each] for node in graph.node for each in node.output} == {
         onnx.TensorProto.FLOAT,
         onnx.TensorProto.INT64,
     }
-    assert [node.op_type for node in graph.node if "inputs" in node.input] == ["Cast"] * (name == "inputs")
     assert {node.op_type for node in graph.node} <= TENSORRT_OPERATORS
     assert {node.input[1] for node in graph.node if node.op_type == "Conv"} <= {each.name for each in graph.initializer}
 

@@ -13,10 +13,10 @@ from prefect.client.orchestration import get_client
 from prefect.client.schemas.filters import ArtifactFilter, ArtifactFilterKey
 from typer.testing import CliRunner
 
+from pipelines._training_steps import find_champion
 from pipelines.cli import app
 from pipelines.evaluate import evaluate_model
 from pipelines.ingest import ingest_footage
-from pipelines.retrain import find_champion
 from pipelines.runtime import EXPERIMENTS, load_settings
 from pipelines.segment import segment_footage
 from pipelines.train import refine_model, train_gwm

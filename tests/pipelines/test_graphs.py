@@ -15,7 +15,7 @@ import pipelines
 from pipelines import _training_steps as steps
 from pipelines.ingest import ingest_footage
 from pipelines.retrain import retrain_on_new_footage
-from pipelines.runtime import RETRY_TRANSIENT, retried
+from pipelines.runtime import retried
 from pipelines.train import train_gwm
 from tasks.errors import StorageError
 from tests.tasks.support.training_data import write_dataset
@@ -112,4 +112,4 @@ def test_every_task_outlasts_an_outage_of_an_hour() -> None:
     assert [each.name for each in tasks if not has_the_retry_policy(each)] == []
     assert sum(retried()["retry_delay_seconds"]) >= 3600
     assert not has_the_retry_policy(task(graph_of))
-    assert not has_the_retry_policy(task(retries=2, retry_delay_seconds=[2, 10], **RETRY_TRANSIENT)(graph_of))
+    assert not has_the_retry_policy(task(retries=2, retry_delay_seconds=[2, 10])(graph_of))

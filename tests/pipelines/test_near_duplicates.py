@@ -40,11 +40,11 @@ def test_copies_that_are_left_out_are_reported_and_not_missing(tmp_path: Path) -
     assert "ingested 1, skipped 1, rejected 1, near-duplicate clips 1: " in told
     assert f"near_duplicate: 2 shots, 2 like {footage / 'original.mp4'}, 2 left out" in told
     assert f"new: 2 shots, 1 like {footage / 'original.mp4'}, 1 left out" in told
-    assert gwm("rejected", dataset).splitlines()[-1] == "1 rejected: 1 near_duplicate"
+    assert gwm("rejected", "--dataset", dataset).splitlines()[-1] == "1 rejected: 1 near_duplicate"
 
     def require_sound() -> None:
         assert [clip.num_frames for clip in open_dataset(dataset).clips] == [8, 7, 8]
-        verified = gwm("verify", dataset, "--sample", "100%")
+        verified = gwm("verify", "--dataset", dataset, "--sample", "100%")
         assert "nothing differs; 3 shards read, 2 of 2 sampled videos rebuilt (23 frames, " in verified
 
     require_sound()

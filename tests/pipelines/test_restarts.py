@@ -21,7 +21,7 @@ from prefect.client.schemas.schedules import CronSchedule
 from prefect.states import Pending, Running, Scheduled
 
 from pipelines.runtime import deploy, load_settings, start_worker
-from pipelines.runtime._edits import former_defaults, with_edits
+from pipelines.runtime._edits import former_defaults, upgraded_parameters, with_edits
 from pipelines.runtime._entries import parse_entry
 from pipelines.runtime._stored_secrets import clear_secrets
 from pipelines.runtime.servers import WORK_POOL, deployment_variables
@@ -44,6 +44,13 @@ SECRET = "{{ prefect.blocks.secret.s3-key }}"
 )
 def test_new_defaults_replace_only_what_was_not_edited(former, present, new, merged):
     assert with_edits(former, present, new) == merged
+
+
+def test_the_flat_parameters_of_a_stored_ingest_join_their_groups():
+    stored = {"dataset": "d", "recipe": {"excerpts": True}, "fps": 5, "gaps": None, "prune": True}
+    grouped = {"dataset": "d", "recipe": {"excerpts": True, "fps": 5}, "policy": {"prune": True}}
+    assert upgraded_parameters("ingest-footage", stored) == upgraded_parameters("ingest-footage", grouped) == grouped
+    assert upgraded_parameters("evaluate-model", {"candidates": True, "crf": "gwm"}) == {"crf": "gwm"}
 
 
 def test_a_deployment_of_an_earlier_release_loses_its_defaults_and_keeps_its_edits():

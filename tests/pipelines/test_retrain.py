@@ -13,9 +13,10 @@ from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
 from pipelines import request, retrain
+from pipelines._training_steps import emit_decision
 from pipelines.retrain import check_request, retrain_on_new_footage, training_id_prefix
 from pipelines.runtime import load_settings
-from pipelines.train import emit_decision, train_gwm
+from pipelines.train import train_gwm
 from tasks.dataset import open_dataset, publish
 from tasks.errors import ConfigError, DatasetError
 from tasks.ingest import make_recipe
@@ -25,10 +26,9 @@ from tasks.registry import find_alias, find_version, open_run
 from tasks.training import TrainingRun
 from tasks.training.driver._train import _TRAINING_ID
 from tests.architecture import ROOT
-from tests.tasks.distillation.test_student import frame_of
 from tests.tasks.support.local_server import LocalServer, local_server
 from tests.tasks.support.tiny_models import saved_model
-from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
+from tests.tasks.support.training_data import GAPS, textured_frame, write_clip, write_dataset
 
 TOO_LITTLE = "14.3 % of the frames are new; retraining needs 25 % (--min-new, min_new_percent)"
 
@@ -123,7 +123,7 @@ def test_a_challenger_starts_from_the_runner_up(tmp_path: Path, monkeypatch: pyt
 def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
     monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings, method: "debug")
     result = train_gwm(write_dataset(tmp_path / "dataset", num_frames=(16,)), register_as="cats")
     assert "So segment without --model" in result["decision"]
@@ -133,7 +133,7 @@ def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
 def test_a_student_is_chosen_only_for_its_own_settings_or_for_watched_cameras(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", frame_of)
+    monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(24,))
     champion = saved_model(tmp_path / "champion")
     monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings, method="gwm": "debug")

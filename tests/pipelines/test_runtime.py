@@ -17,12 +17,12 @@ from typer.testing import CliRunner
 from pipelines import demo
 from pipelines.cli import app
 from pipelines.runtime import (
-    RETRY_TRANSIENT,
     ConsoleProgress,
     _progress,
     environment_defaults,
     load_settings,
     prepare_environment,
+    retried,
     servers,
 )
 from tasks.compute import select_device
@@ -34,7 +34,7 @@ from tests.architecture import ROOT
 ATTEMPTS: list[str] = []
 
 
-@task(retries=2, retry_delay_seconds=0, **RETRY_TRANSIENT)
+@task(**retried(0, 0))
 def fails(error: str) -> None:
     ATTEMPTS.append(error)
     raise {"storage": StorageError("the bucket is away"), "config": ConfigError("misspelt")}[error]

@@ -70,7 +70,9 @@ def test_it_shows_runs_champions_and_datasets(tmp_path: Path, monkeypatch: pytes
 def test_it_needs_no_server(tmp_path: Path) -> None:
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
     with temporary_settings(restore_defaults={PREFECT_API_URL}):
-        shown, told = (CliRunner().invoke(app, ["status", dataset, *options]) for options in ((), ("--json",)))
+        shown, told = (
+            CliRunner().invoke(app, ["status", "--dataset", dataset, *options]) for options in ((), ("--json",))
+        )
     assert shown.exit_code == 0, shown.output
     assert "not running: gwm up starts it" in shown.output
     assert json.loads(told.output)["datasets"][0]["videos"] == 1

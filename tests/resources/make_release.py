@@ -152,9 +152,9 @@ def train_things() -> None:
 
 def segment_dataset() -> None:
     """Store masks by two methods in the dataset, and record them as this release reads them back."""
-    run("segment-dataset", "dataset", "--quick")
-    run("segment-dataset", "dataset", "--model", "models:/things/1", "--quick", "--resting")
-    methods = [row["masks by"] for row in json.loads(run("show", "dataset", "--json"))["masks"]]
+    run("segment-dataset", "--dataset", "dataset", "--quick")
+    run("segment-dataset", "--dataset", "dataset", "--model", "models:/things/1", "--quick", "--resting")
+    methods = [row["masks by"] for row in json.loads(run("show", "--dataset", "dataset", "--json"))["masks"]]
     run_python(
         "import sys, gwm, numpy as np; np.savez('dataset_masks.npz', methods=sys.argv[1:], "
         "objects=[[frame['objects'].numpy() for frame in gwm.load_dataset('dataset', masks=m)] for m in sys.argv[1:]])",

@@ -38,7 +38,6 @@ from tasks.weights import (
     CLOSE_UP_NETWORK,
     DETECTOR_NETWORK,
     FOLLOWING_NETWORK,
-    FOREGROUND_NETWORK,
     GWM_MODEL,
     INSTANCE_NETWORK,
     MASK_REFINER,
@@ -212,7 +211,7 @@ def test_the_foreground_network_learns_and_resumes(results: Path, tmp_path: Path
     for name, value in {"_WARMUP_STEPS": 1, "_CHECKPOINT_STEPS": 20}.items():
         monkeypatch.setattr(f"tasks.recipes._small_networks.{name}", value)
     material = read_material({str(tmp_path / "red"): "", str(tmp_path / "blue"): "scenery"}, tmp_path / "labels")
-    out = tmp_path / FOREGROUND_NETWORK.name
+    out = tmp_path / DETECTOR_NETWORK.name
     checkpoint = tmp_path / "checkpoint.pt"
     metrics = train_foreground_network(material, out, checkpoint, {}, 20)
     assert metrics["last_loss"] < metrics["first_loss"]

@@ -28,12 +28,12 @@ class ApplyModel(Step):
         networks = context.networks
         inputs = (model_of(networks), estimate.keyframes, networks.cache)
         if scene.first_subtraction is None:
-            masks = self.cue.correct(scene.chunk, estimate.found.masks, (), *inputs)
+            masks = self.cue.correct(scene.chunk, estimate.found.masks, *inputs)
             return replace(estimate, corrected=replace(estimate.found, masks=masks))
         cue = self.cue
         if estimate.keyframes and estimate.keyframes.trained is not None:  # a prior needs no further frames
             cue = replace(cue, interval_seconds=len(scene.chunk) / scene.chunk.frame_rate)
-        masks = cue.correct(scene.chunk, ProbabilitySpool(estimate.coarse), (), *inputs)
+        masks = cue.correct(scene.chunk, ProbabilitySpool(estimate.coarse), *inputs)
         return replace(estimate, coarse=torch.stack(list(masks.groups())))
 
 

@@ -22,12 +22,11 @@ from model.video._change import changes
 from model.video._chunk import Chunk, ChunkMasks, OnProgress
 from model.video._spool import FrameSpool, ProbabilitySpool, packed_cells
 from model.video.background import estimate_background, evenly_spaced, is_featureless
-from model.video.camera import CameraEstimation, CameraMotion, Stretch
+from model.video.camera import CameraEstimation, CameraMotion, Stretch, aligned_samples
 from model.video.cues._passes import Found, Pass, mean_of
 from model.video.cues._plain_plate import unlike_plain_plate, with_plain_plate
 from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.illumination import in_one_light
-from model.video.scene_context import SceneContext
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
 _WARP_BLUR = 1.4  # objects must be so much larger to stand out against a plate that is warped in every frame
@@ -164,7 +163,7 @@ class BackgroundSubtraction:
         """Estimate the plate of a stretch from the masks of its ``evenly_spaced`` frames; None for a close-up."""
         found = np.array([mask.numpy() > 0.5 for mask in first])
         known = np.array([resize_linear(mask.numpy(), found.shape[1:]) > 0.5 for mask in prior])
-        samples, objects = SceneContext(stretch).aligned_samples(list(known | found), has_margin=not chunk.is_burst)
+        samples, objects = aligned_samples(stretch, list(known | found), has_margin=not chunk.is_burst)
         samples = in_one_light(samples, objects)
         background = estimate_background(samples, objects)
         is_hidden = (known & (background.support == 0)).mean() > max(self.close_up_area, known.mean() / 2)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import InitVar, dataclass, field
+from dataclasses import dataclass, field
 
 import cv2
 import numpy as np
@@ -20,7 +20,6 @@ from model.masks.soft import WHOLE_FRAME, roi_slices
 from model.networks.dino_segmenter import PATCH_PX
 from model.video._batching import batch_size, batches, on_device
 from model.video._chunk import Chunk, Networks, OnProgress, frames_in
-from model.video._former import WithFormerSettings
 from model.video._keyframes import Keyframes as Keyframes
 from model.video._keyframes import mean_of_heads
 from model.video._masks import Cue, logit_mean
@@ -39,7 +38,7 @@ _TOO_MANY_STILLS = (
 
 
 @dataclass(frozen=True, kw_only=True)
-class ObjectnessPrior(WithFormerSettings):
+class ObjectnessPrior:
     """Runs DINOv2 and the objectness head on keyframes.
 
     Motion masks miss the parts of an object that stand still, and include its shadow, smoke and spray. The head
@@ -63,10 +62,6 @@ class ObjectnessPrior(WithFormerSettings):
     """Removes reflections, smoke and shadows from the objectness."""
     weight: float = 2.0
     """Weight of a cue that is diffused or self-trained; the plain objectness has 1."""
-    short_keyframe_seconds: InitVar[float] = 1 / 9
-    """Deprecated, and without effect."""
-    short_chunk_seconds: InitVar[float] = 4.5
-    """Likewise."""
 
     def keyframes(self, chunk: Chunk) -> list[int]:
         """Return the indices of the keyframes. Each stretch of the camera begins with one."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
-from dataclasses import InitVar, dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass
 
 import torch
 from jaxtyping import Float
@@ -16,7 +16,6 @@ from model.methods.base import Method
 from model.video._batching import on_device
 from model.video._cache import MeasurementCache
 from model.video._chunk import Chunk, frames_in
-from model.video._former import WithFormerSettings, erased
 from model.video._keyframes import Keyframes
 from model.video._masks import as_tensor
 from model.video._roi import RoiSelection
@@ -54,7 +53,7 @@ def segment_roi(
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrainedCue(WithFormerSettings):
+class TrainedCue:
     """Corrects the masks of the default pipeline with a model of the default training.
 
     A model that does not cover what moves in a frame does not know the object, so it counts less there. Weighing each
@@ -70,23 +69,16 @@ class TrainedCue(WithFormerSettings):
     precision: tuple[float, float] = (0.6, 0.9)
     """The weight of what the model adds rises likewise between these fractions of its mask inside the pipeline's. A
     model that finds much more than what moves has found stationary objects."""
-    erasing_weight: InitVar[float] = 0.8
-    """Deprecated, and without effect."""
-    margin_fraction: InitVar[float] = 0.02
-    """Likewise."""
-    min_area_fraction: InitVar[float] = 0.014
-    """Likewise."""
 
     def correct(
         self,
         chunk: Chunk,
         masks: ProbabilitySpool,
-        sharp: Container[int],
         model: Method,
         keyframes: Keyframes | None = None,
         cache: MeasurementCache | None = None,
     ) -> ProbabilitySpool:
-        """Return the fused masks of a chunk. In the frames ``sharp``, the model only erases; this is deprecated.
+        """Return the fused masks of a chunk.
 
         The model does not run again on ``keyframes`` that hold its masks.
         """
@@ -108,20 +100,15 @@ class TrainedCue(WithFormerSettings):
         missing = [n for n in indices if n not in known and any(has_mask[max(0, n - stride + 1) : n + stride])]
         known.update(zip(missing, on_device(segment, missing, next(model.parameters()).device), strict=True))
         found = torch.stack([known.get(index, torch.zeros(size)) for index in indices])
-        frames = enumerate(zip(masks.groups(), propagate_keyframes(found, indices, chunk.flow), rois, strict=True))
-        return ProbabilitySpool(self.fuse(*each, is_sharp=index in sharp) for index, each in frames)
+        return ProbabilitySpool(map(self.fuse, masks.groups(), propagate_keyframes(found, indices, chunk.flow)))
 
-    def fuse(
-        self, mask: Float[Tensor, "h w"], found: Float[Tensor, "_h _w"], roi: Float[Tensor, " 4"], *, is_sharp: bool
-    ) -> Float[Tensor, "h w"]:
+    def fuse(self, mask: Float[Tensor, "h w"], found: Float[Tensor, "_h _w"]) -> Float[Tensor, "h w"]:
         """Return the fusion of the pipeline's ``mask`` of one frame with what the model ``found``."""
         inside = mask > 0.5
         found = resize_mask(found, mask.shape)
         if not inside.any():
             return mask
         trust = _ramp(found[inside].mean(), *self.coverage)
-        if is_sharp:
-            return erased(mask, found, roi, trust)
         before = mask.logit(_PIPELINE_CLAMP)
         change = self.weight * trust * (found.logit(_MODEL_CLAMP) - before)
         precision = (found[inside] > 0.5).sum() / (found > 0.5).sum().clamp_min(1)

@@ -8,15 +8,13 @@ the square root of its box's area.
 from __future__ import annotations
 
 import math
-from dataclasses import InitVar, dataclass, replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 from jaxtyping import Float
 
 from model.masks.boxes import Box, box_areas, box_iou, boxes_of, intersections, translation, union
-from model.video._former import WithFormerSettings
 from model.video.registration import Shift, shift_at
-from model.video.tracking._boxes import BoxVoting
 from model.video.tracking.detection import Detections
 from model.video.tracking.identities import assign
 
@@ -65,7 +63,7 @@ _PART_EVIDENCE = 0.4
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrackerConfig(WithFormerSettings):
+class TrackerConfig:
     """The thresholds of the multi-object tracker."""
 
     min_area: float = 0.00008
@@ -76,14 +74,6 @@ class TrackerConfig(WithFormerSettings):
     """A new track takes pixels from other tracks once it has been detected for this long."""
     max_lost_seconds: float = 2.0
     """A track ends after this long without a detection, or when it leaves the frame."""
-    max_distance: InitVar[float] = 1.0
-    """Deprecated, and without effect."""
-    min_coverage: InitVar[float] = 0.4
-    """Likewise."""
-    min_similarity: InitVar[float] = 0.7
-    """Likewise."""
-    voting: InitVar[BoxVoting] = BoxVoting()  # noqa: RUF009
-    """Likewise."""
 
 
 @dataclass(kw_only=True, eq=False)

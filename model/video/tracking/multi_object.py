@@ -22,7 +22,6 @@ from model.video._keyframes import Keyframes
 from model.video._spool import ObjectSpool, ProbabilitySpool
 from model.video.camera import CameraMotion
 from model.video.registration import Shift, shift_at
-from model.video.tracking._boxes import warn_ignored
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
 from model.video.tracking.appearance import with_appearance
@@ -59,21 +58,17 @@ class MultiObjectTracking:
         masks: ProbabilitySpool,
         camera: CameraMotion,
         frame_rate: float,
-        network: InstanceNetwork | Callable[[int], object] | None = None,
-        distances_px: Callable[[int], object] | None = None,
+        network: InstanceNetwork | None = None,
         *,
         adds_mirror: bool = True,
         cells_at: Callable[[int], Float[np.ndarray, "6 h w"] | None] = lambda frame: None,
     ) -> ChunkTracks:
         """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
 
-        Without a ``network``, each connected component is one detection. ``distances_px`` is deprecated and ignored,
-        also in the place of ``network``. With ``adds_mirror``, it also sees the mirror images of a moving camera.
-        ``cells_at`` returns the centres and boxes that a ``DetectorNetwork`` has found in a frame.
+        Without a ``network``, each connected component is one detection. With ``adds_mirror``, the network also sees
+        the mirror images of a moving camera. ``cells_at`` returns the centres and boxes that a ``DetectorNetwork``
+        has found in a frame.
         """
-        detector = network if isinstance(network, InstanceNetwork) else None
-        if distances_px is not None or detector is not network:
-            warn_ignored("distances_px", stacklevel=2)
         adds_mirror = adds_mirror and not camera.is_static
         places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
 
@@ -81,7 +76,7 @@ class MultiObjectTracking:
             images, index = places[frame]
             mask = masks.group(frame).numpy() > 0.5
             min_area = self.tracker.min_area
-            return detect(images[index], mask, detector, min_area, adds_mirror=adds_mirror, cells=cells_at(frame))
+            return detect(images[index], mask, network, min_area, adds_mirror=adds_mirror, cells=cells_at(frame))
 
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids = RunLengthIds()

@@ -23,7 +23,6 @@ from tasks.registry import MOTION_MODEL, REALTIME
 from tasks.release import stamped, unstamped
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance
 from tasks.segmentation.results import FOOTAGE_FILE, SUMMARY_FILE, ClipSummary, cache_key, has_manual_work, read_summary
-from tasks.segmentation.runs._former import former_keys
 from tasks.settings import Settings
 from tasks.storage import Location, is_transient
 
@@ -90,7 +89,8 @@ def find_reusable(result: Location, key: str, asked: Mapping[str, Any]) -> Reusa
         return None if _lacked_features(found.summary) and not has_manual_work(result) else found
     if not has_manual_work(result) or (before := stored_provenance(result)) is None:
         return None
-    request = request_key(before, asked) if found.key in former_keys(before, asked) else found.key.partition("-")[0]
+    # Up to 0.2.0 a key had one part, so the options are unknown. Manual work matters more than they do.
+    request = found.key.partition("-")[0] if "-" in found.key else request_key(before, asked)
     notice = (
         "kept, because it was reviewed or corrected, although another version of gwm made it: to segment it again, "
         f"delete {result.name}/{SUMMARY_FILE}; gwm review then reapplies the corrections"

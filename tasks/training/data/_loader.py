@@ -175,7 +175,6 @@ def mirrored(pair: FramePair) -> FramePair:
         flow=pair.flow.flip(-1) * sign,
         flow_back=pair.flow_back.flip(-1) * sign,
         mask=pair.mask.flip(-1),
-        context=pair.context.flip(-1),
         pseudo_label=pair.pseudo_label.flip(-1),
         tokens=pair.tokens.flip(1),
     )

@@ -4,8 +4,6 @@ from tasks.training.driver._continuation import can_fine_tune
 from tasks.training.driver._run import TrainingRun, default_training_id, generated_id, pin_datasets
 from tasks.training.driver._train import (
     TrainingResult,
-    refine,
-    refinement_stages,
     train,
     train_stages,
     with_weight_hashes,
@@ -18,8 +16,6 @@ __all__ = [
     "default_training_id",
     "generated_id",
     "pin_datasets",
-    "refine",
-    "refinement_stages",
     "train",
     "train_stages",
     "with_weight_hashes",

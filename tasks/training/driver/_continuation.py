@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from model.methods import StudentConfig, build_method
 from model.methods._internal import DetectorConfig
@@ -20,11 +20,9 @@ def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
 
     Of a student, only the teacher is passed on to the detector that today's preset trains.
     """
-    if isinstance(trained.method, StudentConfig) and not isinstance(preset.method, StudentConfig):
+    if isinstance(trained.method, StudentConfig):
         teacher = unpinned_teacher(trained.method.teacher)
         return [Override("teacher.preset", teacher)] if teacher != preset.teacher.preset else []
-    if trained.method.is_causal != preset.method.is_causal:
-        return []
     stored, shipped = (flatten(each.model_dump(mode="json")) for each in (trained, preset))
     if trained.teacher.steps_per_keyframe:
         del stored["optimisation.num_steps"]
@@ -37,8 +35,8 @@ def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         del stored["method.learns_from_footage"]
     if (stored.get("method.dino.decoder"), shipped.get("method.dino.decoder")) == ("upsampling", "linear"):
         del stored["method.dino.decoder"]  # a former default, whose frozen convolutions hide the objects of a new field
-    for key in stored.keys() & {"method.teacher", "teacher.preset"}:  # an alias may name a better teacher by now
-        stored[key] = unpinned_teacher(str(stored[key]))
+    if "teacher.preset" in stored:  # an alias may name a better teacher by now
+        stored["teacher.preset"] = unpinned_teacher(str(stored["teacher.preset"]))
     return [Override(key, value) for key, value in stored.items() if value != shipped.get(key)]
 
 
@@ -65,15 +63,8 @@ def stored_gap_overrides(wanted: ExperimentConfig, pins: Sequence[DatasetPin]) -
     return [Override("data.gaps_from", "recipe")] if reads_pairs else []
 
 
-def can_fine_tune(
-    trained: ExperimentConfig, wanted: ExperimentConfig, is_static: Callable[[], bool] = lambda: True
-) -> bool:
-    """Return whether a training can start from a model: if both have the same architecture.
-
-    A legacy student of moving cameras is fine-tuned all the same, because today's student needs static ones.
-    """
+def can_fine_tune(trained: ExperimentConfig, wanted: ExperimentConfig) -> bool:
+    """Return whether a training can start from a model: if both have the same architecture, or it widens a detector."""
     if isinstance(trained.method, DetectorConfig) and isinstance(wanted.method, DetectorConfig):
         return trained.method.width <= wanted.method.width
-    is_legacy = trained.method.name == wanted.method.name and trained.method.is_causal != wanted.method.is_causal
-    are_students = trained.method.is_causal and wanted.method.is_causal  # with an instance network or without
-    return are_students or same_architecture(trained, wanted) or (is_legacy and not is_static())
+    return same_architecture(trained, wanted)

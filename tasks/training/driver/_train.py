@@ -15,12 +15,11 @@ from dataclasses import dataclass, field, replace
 import torch
 
 from model.foreground import count_roles
-from model.methods import StudentConfig, build_method
+from model.methods import build_method
 from model.methods._internal import DetectorConfig
-from tasks._presets import Override
 from tasks.compute import select_device
 from tasks.errors import ConfigError, ModelNotFoundError, StorageError
-from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.experiment import ExperimentConfig
 from tasks.registry import (
     PendingPoints,
     absolute_reference,
@@ -29,8 +28,6 @@ from tasks.registry import (
     open_run,
     publish_copy,
     read_description,
-    read_experiment,
-    resolve_model,
 )
 from tasks.registry._internal import RIVAL, find_damage, register_logged, verify_model
 from tasks.settings import Settings
@@ -136,34 +133,6 @@ def train(
     return train_stages(run, settings, register_as, on_progress)
 
 
-def refine(
-    model: str,
-    dataset_uri: str,
-    version: int | None,
-    settings: Settings,
-    *,
-    overrides: Sequence[str] = (),
-    register_as: str | None = None,
-    on_progress: ProgressCallback | None = None,
-) -> TrainingResult:
-    """Run the refinement stages on a trained model, with its own config plus ``overrides``. Resumes like ``train``.
-
-    ``model`` must always refer to the same model, so it can not be an alias.
-    """
-    stages = refinement_stages(model, overrides, settings)
-    run = TrainingRun(stages=stages, datasets=pin_datasets([(dataset_uri, version)]), initial_model=model)
-    return train_stages(run, settings, register_as, on_progress)
-
-
-def refinement_stages(
-    model: str, overrides: Sequence[str | Override], settings: Settings
-) -> tuple[ExperimentConfig, ...]:
-    """Return the stages that ``refine`` trains."""
-    trained = read_experiment(location(resolve_model(model, settings)))
-    enabled = Override("refinement.enabled", True)
-    return resolve_experiment(trained.model_dump(mode="json"), [enabled, *overrides]).stages()[1:]
-
-
 def train_stages(
     run: TrainingRun, settings: Settings, register_as: str | None = None, on_progress: ProgressCallback | None = None
 ) -> TrainingResult:
@@ -245,8 +214,6 @@ def _is_whole(model: Location) -> bool:
 def with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> ExperimentConfig:
     """Fetch the pretrained weights that the method needs, and return the experiment with their hashes filled in."""
     method = experiment.method.pinned(lambda name: fetch_weights(name, cache=settings.weights_path).sha256)
-    if isinstance(method, StudentConfig):
-        method = replace(method, teacher=pinned_teacher(method.teacher, settings))
     if isinstance(method, DetectorConfig):
         teacher = experiment.teacher.model_copy(update={"preset": pinned_teacher(experiment.teacher.preset, settings)})
         method = replace(method, learned_from_sam2=method.learned_from_sam2 or teacher.preset.endswith("-sam2"))

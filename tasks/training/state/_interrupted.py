@@ -67,7 +67,7 @@ def interrupted_pins(
     return ()
 
 
-def unfinished_steps(runs_root: str, wanted: Training, *, of_any_release: bool = False) -> int | None:
+def unfinished_steps(runs_root: str, wanted: Training) -> int | None:
     """Return the steps of an earlier release's unfinished run that differs from ``wanted`` in nothing else.
 
     Those releases drew another sample of a large dataset, and did not count the steps in samples.
@@ -75,7 +75,7 @@ def unfinished_steps(runs_root: str, wanted: Training, *, of_any_release: bool =
     for run, started in _runs_named(runs_root, f"(.*-)?{re.escape(wanted.experiment.name)}"):
         changed = {key.rpartition(".")[2] for key in started.changes(wanted)}
         is_same = changed <= {"num_steps", "features_sha256"}  # the hash is filled in when a run starts
-        is_earlier = of_any_release or not started.datasets[0].content
+        is_earlier = not started.datasets[0].content
         if is_same and is_earlier and not run.read("result") and run.has_same_footage(started):
             return started.experiment.optimisation.num_steps
     return None

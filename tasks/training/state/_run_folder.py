@@ -31,6 +31,7 @@ from tasks._presets import Override
 from tasks.dataset import DatasetPin, earlier_state, open_dataset
 from tasks.errors import ConfigError, DatasetError, FootageError, GwmError, StorageError, TrainingError
 from tasks.experiment import ExperimentConfig, resolve_experiment
+from tasks.experiment_upgrade import upgraded
 from tasks.registry import flatten
 from tasks.release import VERSION, stamped, unstamped
 from tasks.storage import Location, location
@@ -79,7 +80,7 @@ class Training:
         pins += [(pin["uri"], pin["version"]) for pin in record.get("joint_datasets", ())]
         contents = {int(key): value for key, value in record.get("dataset_contents", {}).items() if value != _AUTO}
         return cls(
-            experiment=ExperimentConfig.model_validate(record["experiment"]),
+            experiment=ExperimentConfig.model_validate(upgraded(record["experiment"])),
             datasets=tuple(
                 DatasetPin(uri=_absolute(uri), version=version, content=contents.get(number))
                 for number, (uri, version) in enumerate(pins)

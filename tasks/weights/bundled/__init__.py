@@ -21,11 +21,6 @@ OBJECT_FEATURES = Path(__file__).with_name("object_features.safetensors")
 DETECTOR_NETWORK = Path(__file__).with_name("detector_network.safetensors")
 """U-Net that finds masks, centres and boxes against a static camera's plate, also as ``realtime``."""
 
-FOREGROUND_NETWORK = DETECTOR_NETWORK
-"""A former name. ``ForegroundNetwork`` loads the part of these weights that predicts the masks."""
-
-FAINT_NETWORK = DETECTOR_NETWORK
-"""A former name."""
 
 FOLLOWING_NETWORK = Path(__file__).with_name("following_network.safetensors")
 """U-Net that finds masks against a plate that follows a moving camera."""

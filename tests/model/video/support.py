@@ -17,7 +17,6 @@ from model.video._steps import Context
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.cues.background_subtraction import BackgroundSubtraction
 from model.video.cues.motion import Motion
-from model.video.former import StudentSegmentation
 from model.video.pipelines import Default
 from tasks.footage.rendering import random_scene
 from tasks.registry import load_motion_model
@@ -79,8 +78,8 @@ def subtracted(frames, prior, network):
     return step.complete(chunk, step.find(chunk, network), prior, network, float) if chunk.camera.is_static else None
 
 
-def student_masks(frames, networks: Networks, **settings) -> torch.Tensor:
-    config = presets.LEGACY_REALTIME.with_settings(student=StudentSegmentation(**settings))
+def student_masks(frames, networks: Networks) -> torch.Tensor:
+    config = presets.FIRST_STUDENT
     return torch.stack(list(config.pipeline.segment(frames, RATE, networks, Observer()).segments.groups()))
 
 

@@ -6,7 +6,6 @@ import subprocess
 import sys
 from dataclasses import replace
 
-import numpy as np
 import pytest
 import torch
 
@@ -18,7 +17,7 @@ from model.weights import load_state_dict
 from tasks.weights import MASK_REFINER
 from tests.architecture import ROOT
 from tests.model.video.support import networks_of, student_masks
-from tests.tasks.support.trained_student import legacy_student
+from tests.tasks.support.first_student import first_student
 
 CPU = torch.device("cpu")
 GPU = torch.device("cuda")
@@ -36,19 +35,17 @@ def counting(network: torch.nn.Module, calls: list[int]) -> torch.nn.Module:
 
 
 def by_student(device: torch.device, calls: list[int]) -> torch.Tensor:
-    student = legacy_student(64 * 128).to(device)
+    student = first_student(64 * 128).to(device)
     counting(student.network, calls)
     return student_masks(FRAMES, networks_of(segmenter=student, device=device))
 
 
 def by_refiner(device: torch.device, calls: list[int]) -> torch.Tensor:
     """The middle chunk is refined already, and the crops of the others vary in size."""
-    networks = Networks(segmenter=legacy_student(64 * 128))
-    chunk = VideoPredictor(presets.LEGACY_REALTIME, networks).segment_chunk(FRAMES[:10])
+    networks = Networks(segmenter=first_student(64 * 128))
+    chunk = VideoPredictor(presets.FIRST_STUDENT, networks).segment_chunk(FRAMES[:10])
     networks = replace(networks, refiner=loaded(MaskRefiner(), MASK_REFINER, device, calls), device=device)
-    config = presets.LEGACY_REALTIME.with_settings(
-        refinement=replace(presets.LEGACY_REALTIME.refinement, max_side_px=128)
-    )
+    config = presets.FIRST_STUDENT.with_settings(refinement=replace(presets.FIRST_STUDENT.refinement, max_side_px=128))
     chunks = [replace(chunk, sharp_frames=frames) for frames in ((), range(10), ())]
     return torch.stack([each.soft_mask for each in VideoPredictor(config, networks).render(chunks, FRAMES[:10] * 3)])
 
@@ -94,13 +91,6 @@ def check_on_imitated_gpu() -> None:
         with OnDevice():
             torch.testing.assert_close(masks_of(DEVICE, []), expected, atol=1e-3, rtol=0)
         assert 0 < waits.total() <= 6, waits
-    student = legacy_student(64 * 128).train()
-    planes = torch.from_numpy(np.random.default_rng(0).integers(0, 256, (4, 11, 64 * 128), np.uint8))
-    batch = {"planes": planes, "size": torch.tensor([[64, 128]] * 4), "thumbnail": student.thumbnails[:4].clone()}
-    waits.clear()
-    with OnDevice():
-        student.to(DEVICE).training_loss({name: value.to(DEVICE) for name, value in batch.items()})
-    assert waits.total() == 2, waits  # the sizes and the labels
 
 
 @pytest.mark.minutes

@@ -15,52 +15,6 @@ from model.masks import RunLengthIds, label_mask, resize_fast, upsample_ids
 from model.networks.mask_refiner import _upsampled
 from model.threads import mapped
 from model.video import ProbabilitySpool
-from model.video.former._frame_skipping import FrameSkipping
-
-
-def skipping_on(
-    lefts: list[int | None], batch_size: int = 1, **settings
-) -> tuple[list[int], torch.Tensor, torch.Tensor]:
-    """Show a square at these columns in noise; return the frames that were segmented, the masks and the truth."""
-    truth = torch.zeros(len(lefts), 40, 120)
-    asked = list[int]()
-    for mask, left in zip(truth, lefts, strict=True):
-        mask[10:30, left or 0 : 0 if left is None else left + 20] = 1
-    noise = np.random.default_rng(0).normal(60, 3, (*truth.shape, 3))
-    frames = list((noise + 120 * truth.numpy()[..., None]).astype(np.uint8))
-    masks = FrameSkipping(**settings).masks(frames, lambda batch: asked.extend(batch) or list(truth[batch]), batch_size)
-    masks = torch.stack(list(masks))
-    return sorted(asked), masks, truth
-
-
-@pytest.mark.parametrize(
-    ("lefts", "segmented"),
-    [
-        ([5], [0]),
-        ([5] * 9, [0, 8]),  # frame 4 is due, but lies between equal masks
-        ([0, 10, 20, 30], [0, 1, 2, 3]),  # too fast to interpolate
-        ([None, None, 50, None, None], [0, 2, 3]),  # visible in one frame only
-    ],
-)
-def test_skipping_frames_loses_nothing_of_still_or_fast_objects(lefts: list[int | None], segmented: list[int]) -> None:
-    asked, masks, truth = skipping_on(lefts, max_kept_frames=3)
-    assert asked == segmented
-    assert torch.equal(masks, truth)
-
-
-def test_a_slow_object_is_interpolated_in_every_second_frame() -> None:
-    asked, masks, truth = skipping_on([10, 11, 12, 13, 14, 15])
-    assert asked == [0, 2, 4, 5]
-    assert torch.equal(masks[3], (truth[2] + truth[4]) / 2)
-
-
-@pytest.mark.parametrize("batch_size", [2, 16])
-def test_skipping_does_not_depend_on_the_batch_size(batch_size: int) -> None:
-    lefts = [10, 11, 12, 13, 14, 14, 14, 30, 50, None, 70, None, None, 80, 81, 82, 99]
-    asked, masks, _ = skipping_on(lefts, batch_size)
-    expected_asked, expected, _ = skipping_on(lefts)
-    assert asked == expected_asked
-    assert torch.equal(masks, expected)
 
 
 def test_serial_threads_leave_the_threads_of_others_alone() -> None:

@@ -9,12 +9,12 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from model.masks import label_mask
+from model.masks import RunLengthIds, label_mask
 from model.video import ChunkTracks, InstanceEmbedding, TrackFilter
 from model.video.cues.objectness import Keyframes
+from model.video.tracking.appearance import with_appearance
 from model.video.tracking.identities import ClipIdentities, assign
-from model.video.tracking.instances import InstanceTracking
-from tests.model.video.support import SIZE, chunk_of, networks_of
+from tests.model.video.support import SIZE
 
 LOOKS = torch.eye(64)[:4]
 
@@ -29,17 +29,18 @@ def squares(*lefts: int, num_frames: int = 12) -> torch.Tensor:
 
 
 def tracked(identities: ClipIdentities, truth: torch.Tensor, looks: torch.Tensor | None = None) -> dict[int, set[int]]:
-    """Track the next chunk, and return the clip ids that lie on each square. ``looks`` are the squares' features."""
+    """Add the exact tracks of the next chunk, and return the clip ids on each square, whose features are ``looks``."""
     network = InstanceEmbedding(64, 64)
     network.load_state_dict({"layer.weight": torch.eye(64), "layer.bias": torch.zeros(64)})
-    masks = (truth > 0).float()
     keyframes = None
     if looks is not None:
         indices = list(range(0, len(truth), 3))
         features = F.interpolate(looks[truth[indices]].movedim(-1, 1), (32, 56))
         rois = torch.tensor([0.0, 0.0, 1.0, 1.0]).repeat(len(indices), 1)
         keyframes = Keyframes(indices=indices, rois=rois, features=features, objectness=features[:, 0], size=SIZE)
-    tracks = InstanceTracking().track(masks, chunk_of(masks).flow, keyframes, networks_of(instance_embedding=network))
+    confidence = dict.fromkeys(set(truth.unique().tolist()) - {0}, 1.0)
+    tracks = ChunkTracks(ids=RunLengthIds(truth.byte().numpy()), confidence=confidence, embeddings={})
+    tracks = with_appearance(tracks, keyframes, network)
     assert all(0.9 < value <= 1 for value in identities.add_chunk(tracks).values())
     ids = torch.from_numpy(np.stack([identities.relabel(local)[0] for local in tracks.ids]))
     return {number: set(ids[truth == number].tolist()) for number in truth.unique().tolist()}
@@ -55,7 +56,7 @@ def test_ids_hold_in_the_next_chunk() -> None:
     assert tracked(identities, truth[:12]) == tracked(identities, truth[12:]) == {0: {0}, 1: {1}, 2: {2}}
 
 
-def test_touching_squares_are_separated_by_appearance_and_reidentified_after_an_absence() -> None:
+def test_touching_squares_of_unlike_appearance_stay_apart_and_are_reidentified_after_an_absence() -> None:
     identities = fresh()
     both = squares(20, 32)
     first = tracked(identities, both, LOOKS)
@@ -65,12 +66,17 @@ def test_touching_squares_are_separated_by_appearance_and_reidentified_after_an_
 
 
 def test_features_of_another_backbone_are_ignored() -> None:
-    assert tracked(fresh(), squares(20, 32), torch.eye(768)[:4]) == {0: {0}, 1: {1}, 2: {1}}
+    assert tracked(fresh(), squares(20, 32), torch.eye(768)[:4]) == {0: {0}, 1: {1}, 2: {2}}
 
 
 @pytest.mark.parametrize("num_frames", [1, 12])
 def test_an_empty_foreground_has_no_objects(num_frames: int) -> None:
     assert tracked(fresh(), torch.zeros(num_frames, *SIZE, dtype=torch.long), LOOKS) == {0: {0}}
+
+
+def test_features_become_unit_vectors() -> None:
+    vectors = InstanceEmbedding(8, 4)(torch.randn(2, 8, 3, 5))
+    assert torch.allclose(vectors.norm(dim=1), torch.ones(2, 3, 5))
 
 
 def test_the_assignment_is_optimal_where_a_greedy_one_is_not() -> None:

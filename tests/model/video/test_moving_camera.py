@@ -11,22 +11,20 @@ import torch
 
 from model.masks import RunLengthIds
 from model.masks.soft import WHOLE_FRAME
-from model.video import ChunkTracks, ProbabilitySpool, Stream, presets
+from model.video import ChunkTracks, Stream
 from model.video._follower import CameraFollower
 from model.video.camera import CameraEstimation
-from model.video.cues.objectness import Keyframes, ObjectnessPrior
+from model.video.cues.objectness import Keyframes
 from model.video.cues.parallax import independence
-from model.video.cues.paused_objects import PausedObjects, remembered
 from model.video.cues.small_objects import with_small_objects
 from model.video.plate import RunningPlate
 from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane
 from model.video.tracking.appearance import InstanceEmbedding, with_appearance
 from model.video.tracking.identities import ClipIdentities, TrackFilter
-from model.video.tracking.instances import InstanceTracking
 from tasks.footage.rendering.cameras import CameraScene, Material
 from tasks.prediction import bundled_foreground, bundled_instances
 from tasks.weights import FOLLOWING_NETWORK
-from tests.model.video.support import GROUND, SIZE, chunk_of, shifted
+from tests.model.video.support import GROUND, SIZE, shifted
 from tests.model.video.test_objectness import square
 
 
@@ -129,24 +127,6 @@ def two_cars():
     )
 
 
-def completed(masks, earlier=()):
-    found = PausedObjects().add(chunk_of([GROUND] * 10, speed=0.0), ProbabilitySpool(masks), two_cars(), earlier)
-    return torch.stack(list(found)) > 0.5
-
-
-def test_with_the_legacy_search_a_car_that_has_moved_keeps_its_mask_and_a_parked_one_gets_none():
-    found = completed([DRIVES * (3 <= time <= 6) for time in range(10)])
-    assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
-    assert not found[..., 40:].any()
-
-
-def test_it_is_recognised_in_a_later_chunk_in_which_it_never_moves():
-    assert not completed([0 * DRIVES] * 10).any()
-    found = completed([0 * DRIVES] * 10, remembered(two_cars(), ProbabilitySpool([DRIVES] * 10)))
-    assert found[:, DRIVES > 0].float().mean(1).min() > 0.95
-    assert not found[..., 40:].any()
-
-
 def test_an_object_keeps_its_id_in_a_chunk_whose_rois_do_not_show_it():
     tracks = ChunkTracks(ids=RunLengthIds([DRIVES.byte().numpy()] * 10), confidence={1: 1.0}, embeddings={})
     elsewhere = replace(two_cars(), rois=torch.tensor([0.5, 0, 1, 1]).repeat(4, 1))
@@ -189,20 +169,6 @@ def test_a_row_of_small_pieces_in_a_photo_is_joined_if_they_are_few(num_pieces, 
     features = torch.ones(1, 64, 16, 28)
     keyframes = Keyframes(indices=[0], rois=WHOLE_FRAME[None], features=features, objectness=features[:, 0], size=SIZE)
     assert len(with_appearance(tracks, keyframes, InstanceEmbedding(64)).confidence) == count
-
-
-@pytest.mark.parametrize(
-    ("settings", "change"),
-    [
-        (presets.GUIDED_RESTING.pipeline, {"long_moving_seconds": 1.0}),
-        (presets.DEFAULT.pipeline, {"tracking": InstanceTracking(num_fragments=3)}),
-        (presets.TRAINED_METHOD.pipeline, {"tracking_seconds": 1.0}),
-        (ObjectnessPrior(), {"short_chunk_seconds": 1.0}),
-    ],
-)
-def test_former_settings_are_accepted_with_a_warning(settings, change):
-    with pytest.warns(DeprecationWarning, match=next(iter(change))):
-        assert replace(settings, **change) == settings
 
 
 @pytest.mark.parametrize(("speed_px", "is_following"), [(0.5, False), (2.0, True)])

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import cv2
 import numpy as np
 import pytest
@@ -15,7 +13,6 @@ from model.video import ChunkResult, FlowConfig, Networks, Observer, Probability
 from model.video.background import estimate_background
 from model.video.camera import CameraEstimation
 from model.video.cues.motion import MotionSegmentation
-from model.video.tracking._boxes import BoxVoting
 from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.detection import detect
 from model.video.tracking.identities import ChunkTracks
@@ -175,23 +172,6 @@ def online(frames, masks, seconds: float = 1 / RATE):
     tracker = Tracker(TrackerConfig())
     found = (detect(frame, mask, bundled_instances(), 0.0) for frame, mask in zip(frames, masks, strict=True))
     return [each.divide(tracker.update(each, np.zeros(2), seconds)) for each in found]
-
-
-@pytest.mark.parametrize("name", ["max_distance", "min_coverage", "min_similarity", "voting"])
-def test_deprecated_tracker_settings_are_ignored_with_a_warning(name: str) -> None:
-    with pytest.warns(DeprecationWarning, match=f"TrackerConfig.{name} has no effect"):
-        config = TrackerConfig(**{name: BoxVoting(min_filled=0.5) if name == "voting" else 0.5})
-    assert replace(config, min_area=0.1) == TrackerConfig(min_area=0.1)
-
-
-@pytest.mark.parametrize(("args", "kwargs"), [([lambda frame: None], {}), ([], {"distances_px": lambda frame: None})])
-def test_deprecated_distances_are_ignored_with_a_warning(args, kwargs) -> None:
-    frames, truth = two_squares([(4 + frame, 142) for frame in range(8)])
-    masks = ProbabilitySpool(torch.from_numpy(truth > 0).float())
-    camera = CameraEstimation().estimate(frames, RATE)
-    with pytest.warns(DeprecationWarning, match="distances_px has no effect"):
-        tracks = MultiObjectTracking().track(masks, camera, RATE, *args, **kwargs)
-    assert len(pairs(truth, np.stack(list(tracks.ids)))) == 2
 
 
 def test_a_speck_does_not_draw_a_track_out_of_a_shared_blob() -> None:

@@ -14,8 +14,8 @@ from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels, write_ps
 from tasks.dataset.windows import count_frames, sample_windows
 from tasks.errors import DatasetError, NewerReleaseError
 from tasks.training.data._selection import shows_motion
-from tests.tasks.distillation.test_student import frame_of as textured_frame
 from tests.tasks.support import training_data
+from tests.tasks.support.training_data import textured_frame
 
 
 def dataset(lengths, uri="somewhere", camera_of=lambda n: "yard"):

@@ -22,11 +22,11 @@ from tasks.segmentation.dataset import segment_dataset
 from tasks.served_model import ServedModel
 from tasks.training import plan_training
 from tasks.weights import GWM_MODEL, MOTION_MODEL, THINGS_MODEL
-from tests.tasks.distillation.test_student import frame_of
 from tests.tasks.segmentation.test_dataset import HERE, ingest_here
 from tests.tasks.support import training_data
 from tests.tasks.support.moving_square import write_davis
 from tests.tasks.support.tiny_models import saved_model
+from tests.tasks.support.training_data import textured_frame
 
 pytestmark = pytest.mark.slow
 
@@ -86,7 +86,7 @@ def gate_of(model: str, dataset: str) -> Comparison:
 
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_gate_gets_the_masks_of_segment_on_a_clip_of_ten_seconds(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(training_data, "frame_of", lambda clip, index: frame_of(clip, 1 + abs(index % 48 - 24)))
+    monkeypatch.setattr(training_data, "frame_of", lambda clip, index: textured_frame(clip, 1 + abs(index % 48 - 24)))
     gate = gate_of(str(GWM_MODEL), training_data.write_dataset(tmp_path, num_frames=(250,), gaps=()))
     (excerpt,) = gate.excerpts
     masks = np.asarray(gwm.segment(excerpt.read_images(range(250)), model=GWM_MODEL, fps=25).masks)

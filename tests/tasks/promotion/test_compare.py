@@ -17,8 +17,7 @@ from tasks.promotion._excerpts import Segmented, choose_excerpts
 from tasks.promotion._pictures import ADDED, REMOVED, difference_picture
 from tasks.registry import realtime_files
 from tasks.training import plan_training, teacher_key
-from tests.tasks.distillation.test_student import frame_of as textured_frame
-from tests.tasks.support.training_data import local_settings, write_dataset
+from tests.tasks.support.training_data import local_settings, textured_frame, write_dataset
 
 
 @pytest.mark.slow

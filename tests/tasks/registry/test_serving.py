@@ -39,7 +39,6 @@ from tasks.registry import (
     load_model,
     log_model,
     register_model,
-    repair_models,
     resolve_model,
 )
 from tasks.registry._internal import read_request
@@ -124,7 +123,6 @@ def test_models_of_earlier_releases_are_repaired_when_their_store_is_opened(tmp_
     assert list_models(settings, name="another") == ()
     assert "gwm" not in (location(uri).local_path / "requirements.txt").read_text()
     (repaired,) = list_models(settings)
-    assert repair_models(settings) == []
     assert not [file for file in folder_of(repaired).glob("*.*") if "gwm==" in file.read_text()]
     np.testing.assert_equal(mlflow.pyfunc.load_model(uri).predict(IMAGES), before)
     new = register_model(settings, name="new", run_id=log_as_earlier_release(settings, "unregistered", tmp_path))

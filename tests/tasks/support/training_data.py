@@ -29,6 +29,15 @@ def frame_of(clip: int, index: int) -> NDArray[np.uint8]:
     return image
 
 
+def textured_frame(camera: int, index: int) -> NDArray[np.uint8]:
+    """A red square crosses the textured scene of a static camera. The first frame, a stream's plate, is empty."""
+    scene = np.random.default_rng(camera).integers(40, 160, (HEIGHT // 4, WIDTH // 4, 3), np.uint8)
+    image = cv2.resize(scene, (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC)
+    if index:
+        image[square_of(index)] = (240, 20, 20)
+    return image
+
+
 def square_of(index: int) -> tuple[slice, slice]:
     left = 8 + SPEED_PX * index
     return slice(14, 34), slice(left, left + 20)

@@ -11,16 +11,23 @@ import torch
 from model.networks.dino_vit import DinoKeys
 from model.refinement import RefinementConfig
 from model.weights import save_state_dict
+from pipelines._resolve import resolve
+from pipelines.request import TrainingRequest
 from tasks.dataset import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.experiment import ExperimentConfig
 from tasks.registry import load_model
-from tasks.training import TrainingProgress, discard_training, refine, train
+from tasks.training import TrainingProgress, discard_training, train, train_stages
 from tasks.training.loop._roles import foreground_finder
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset
 from tests.tasks.training.test_train import Interrupt, curves
+
+
+def refine(model, dataset, version, settings, overrides=()):
+    request = TrainingRequest(datasets=[(dataset, version)], refined_model=model, overrides=overrides)
+    return train_stages(resolve(request, settings), settings)
 
 
 @pytest.fixture(autouse=True)

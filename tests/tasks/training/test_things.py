@@ -13,10 +13,11 @@ from tasks.experiment import ExperimentConfig, resolve_experiment
 from tasks.registry import load_model, read_description
 from tasks.settings import Settings
 from tasks.storage import location
-from tasks.training import refine, train
+from tasks.training import train
 from tasks.training.adaptation import ClipAdapter
 from tests.tasks.support.checkpoints import save_small_vit
 from tests.tasks.support.training_data import HEIGHT, WIDTH, frame_of, local_settings, square_of, write_dataset
+from tests.tasks.training.test_refinement import refine
 
 
 @pytest.fixture

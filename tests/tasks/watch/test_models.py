@@ -29,7 +29,7 @@ from tasks.settings import Settings
 from tasks.storage import location
 from tasks.watch import Watcher, WatchOptions, find_cameras
 from tasks.watch._models import ModelFollower, bundled_model
-from tasks.weights import FOREGROUND_NETWORK
+from tasks.weights import DETECTOR_NETWORK
 from tests.rtsp_server import RtspServer
 from tests.tasks.support.passing_ball import frames, write, write_cameras
 from tests.tasks.support.tiny_models import saved_model
@@ -40,7 +40,7 @@ def saved_student(folder: Path, *, is_blind: bool) -> str:
     """The bundled weights as a model of their own, or weights that find nothing."""
     experiment = resolve_experiment({"name": "copy", "method": {"name": "realtime", "network": "causal"}})
     student = build_method(experiment.method)
-    student.network.load_state_dict(load_state_dict(FOREGROUND_NETWORK))
+    student.network.load_state_dict(load_state_dict(DETECTOR_NETWORK))
     for parameter in student.parameters() if is_blind else ():
         torch.nn.init.zeros_(parameter)
     save_model(location(folder), student, experiment=experiment, provenance=Provenance())

@@ -11,7 +11,6 @@ from timm.models.vision_transformer import VisionTransformer
 from model.errors import WeightsError
 from model.images import IMAGENET_MEAN, IMAGENET_STD
 from model.networks.patch_features import PatchFeatures
-from model.networks.pretrained import build_vit
 from model.weights import load_state_dict, save_state_dict
 from tasks.weights.features import fetch_backbone
 from tests.tasks.support.checkpoints import save_small_vit, small_swin
@@ -38,10 +37,10 @@ def test_features_are_the_tokens_of_the_file_that_is_named(tmp_path: Path) -> No
 )
 def test_tokens_of_any_grid_equal_those_of_timm(variant):
     torch.manual_seed(0)
-    sizes = VisionTransformer(img_size=32, patch_size=8, embed_dim=128, depth=3, num_heads=2, num_classes=0, **variant)
-    vit = build_vit(sizes.state_dict()).eval()
+    sizes = {"img_size": 32, "patch_size": 8, "embed_dim": 128, "depth": 3, "num_heads": 2, "num_classes": 0}
+    vit = VisionTransformer(**sizes, dynamic_img_size=True, **variant).eval()
     images = torch.randn(2, 3, 24, 56)
-    vit.load_state_dict({name: 0.2 * torch.randn_like(each) for name, each in sizes.state_dict().items()})
+    vit.load_state_dict({name: 0.2 * torch.randn_like(each) for name, each in vit.state_dict().items()})
     expected = vit.forward_intermediates(images, [0, 2], norm=True, intermediates_only=True)
     torch.testing.assert_close(PatchFeatures(vit).vit(images, (1, 3)), torch.cat(expected, 1).movedim(1, -1))
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import json
 import os
-import tarfile
 from dataclasses import make_dataclass, replace
 from pathlib import Path
-from typing import Any
 from unittest.mock import Mock
 
 import numpy as np
@@ -22,10 +20,7 @@ from tasks.registry import values_of
 from tasks.review.corrections._clip import ClipReview
 from tasks.segmentation import MASK_FORMATS, SegmentOptions, cache_key_of, segment
 from tasks.segmentation.objects import read_clip_ids
-from tasks.segmentation.provenance import parse_provenance
-from tasks.segmentation.runs._former import former_keys
 from tasks.visualisation.video import VideoWriter
-from tests.releases import RELEASES
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.support.moving_square import ColourMethod, loaded, overlap, square_clip
 
@@ -111,25 +106,3 @@ def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
 def test_a_changed_preset_is_identified_by_its_values_and_not_by_their_names() -> None:
     before, renamed = (make_dataclass("Stage", names) for names in (("low", "high"), ("minimum", "maximum")))
     assert values_of(before(1, 2)) == values_of(renamed(1, 2)) != values_of(renamed(2, 1))
-
-
-@pytest.mark.parametrize(
-    ("options", "stored"),
-    [
-        ({"preset": "default", "estimator": ("dis", None)}, "d10ef22263710b73"),
-        (
-            {"preset": "quick-resting-sam2", "estimator": ("dis-light", None), "min_size": 0.01, "min_seconds": 2.0},
-            "4df2cc21caff9659",
-        ),
-        ({"preset": "trained-method", "crf": "rcf", "fps": 5.0, "adaptation": (3, None, 96, 854)}, "1aae2f2e59891080"),
-    ],
-)
-def test_finished_results_keep_their_key(options: dict[str, Any], stored: str) -> None:
-    """b47bc6c computed these keys. The provenance is read from the archive, because unpacking changes its paths."""
-    with tarfile.open(RELEASES / "b47bc6c.tar.xz") as packed:
-        origin = parse_provenance(packed.extractfile("./student_masks/camera/provenance.json").read(), "sample")
-    asked = dict.fromkeys(("changed_preset", "crf", "estimator", "adaptation", "fps", "max_side"))
-    asked |= {"min_size": 0.0002, "min_seconds": 0.25, **options}
-    assert former_keys(origin, asked)[1].startswith(stored)
-    for other in ({"min_size": 0.1}, {"preset": "quick"}, {"changed_preset": (1,)}, {"max_side": 64}):
-        assert not set(former_keys(origin, asked)) & set(former_keys(origin, asked | other))

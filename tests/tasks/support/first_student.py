@@ -1,4 +1,4 @@
-"""The legacy student that release b47bc6c trained."""
+"""The student that release b47bc6c trained."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import json
 import tarfile
 from functools import cache
 
-from model.methods import LegacyStudent, StudentConfig
+from model.methods import FirstStudent
+from tasks.experiment_upgrade import upgraded
 from tasks.registry import ModelFiles, load_model
 from tasks.storage import location
 from tests.releases import RELEASES
@@ -15,14 +16,16 @@ _FOLDER = "./home/mlflow_artifacts/6d9b8dd2dd89413b844757e95bba7cd6/artifacts/mo
 
 
 @cache
-def legacy_files() -> ModelFiles:
+def _files() -> ModelFiles:
     with tarfile.open(RELEASES / "b47bc6c.tar.xz") as packed:
         description, weights = (packed.extractfile(f"{_FOLDER}/model.{end}").read() for end in ("json", "safetensors"))
-    return ModelFiles(folder=location(RELEASES), description=json.loads(description), weights=weights)
+    description = json.loads(description)
+    description["experiment"] = upgraded(description["experiment"])
+    return ModelFiles(folder=location(RELEASES), description=description, weights=weights)
 
 
-def legacy_student(max_pixels: int = 100 * 178) -> LegacyStudent:
+def first_student(max_pixels: int = 100 * 178) -> FirstStudent:
     """Return a new copy of it that works at this resolution."""
-    student = LegacyStudent(StudentConfig(max_pixels=max_pixels))
-    student.load_state_dict(load_model(legacy_files()).method.state_dict())
-    return student.eval()
+    student = load_model(_files()).method
+    student.max_pixels = max_pixels
+    return student
