@@ -8,9 +8,9 @@ from __future__ import annotations
 import sys
 
 from model.video import presets
-from tasks.footage.rendering import random_scene
-from tasks.prediction import build_predictor
-from tasks.registry import load_motion_model
+from tasks.prediction.networks import build_predictor
+from tasks.registry.model_files import load_motion_model
+from tasks.synthetic.random_scenes import random_scene
 from tasks.weights.optical_flow import build_estimator
 
 FIRST_SEED = 9000

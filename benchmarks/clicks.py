@@ -16,8 +16,9 @@ import cv2
 import numpy as np
 from PIL import Image
 
-from model.masks import Mask, Pixel, area, inner_distance, iou
-from tasks.review import OpenClip, ReviewSession
+from model.masks.shapes import Mask, Pixel, area, inner_distance, iou
+from tasks.review.session.open_clip import OpenClip
+from tasks.review.session.session import ReviewSession
 
 
 def deepest(mask: Mask) -> Pixel:

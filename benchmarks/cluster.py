@@ -21,8 +21,9 @@ from typing import Any
 from benchmarks import MissingInput
 from benchmarks.footage import require
 from benchmarks.watch_footage import DATA
-from tasks.footage.rendering import render_footage
-from tasks.weights import THINGS_FEATURES, fetch_weights
+from tasks.synthetic.footage import render_footage
+from tasks.weights.catalogue import THINGS_FEATURES
+from tasks.weights.fetch import fetch_weights
 from tests import postgres
 from tests.containers import Containers, Started, can_isolate
 from tests.kubernetes import BUCKET, HEAD, KUSTOMIZE, NO_KUSTOMIZE, SECRETS, pods
@@ -42,7 +43,7 @@ _WAIT_FOR_WORKER = """
 import time
 from tasks.compute.cluster import ray_session
 from tasks.compute.contention import TRAINING, read_claims
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 with ray_session(Settings()):
     print("watching", flush=True)
     while all(claim.is_background for claim in read_claims(pending=False)):

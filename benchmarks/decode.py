@@ -18,8 +18,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks.timing import best_seconds, print_ratios
-from tasks.footage import DecodeOptions, FootageItem, iterate_frames
-from tasks.limits import DecodeLimits
+from tasks.base.limits import DecodeLimits
+from tasks.footage.frames import DecodeOptions, iterate_frames
+from tasks.footage.search import FootageItem
 from tests.video_files import numbered_frames, write_video
 
 

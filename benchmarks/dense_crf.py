@@ -17,7 +17,7 @@ import torch
 from torch import Tensor
 
 from benchmarks.timing import best_seconds, print_ratios
-from model.dense_crf import CRF_PRESETS, CrfConfig, DenseCrf
+from model.dense_crf.crf import CRF_PRESETS, CrfConfig, DenseCrf
 
 SIZE = (480, 854)
 DOCUMENTED_SECONDS = 1.87

@@ -25,13 +25,14 @@ import torch
 from benchmarks.promotion import true_score
 from benchmarks.promotion.models import ClipIds, clip_name, ingest, plan, segment, train
 from benchmarks.scoreboard.clips import Clip, find_clips
-from model.methods._internal import Detector, DetectorConfig
+from model.methods.detector import Detector, DetectorConfig
+from tasks.base.settings import Settings
 from tasks.dataset.windows import Window, WindowSample, count_frames
-from tasks.evaluation._mot import parse_boxes
-from tasks.settings import Settings
-from tasks.training import TrainingRun, teacher_key
-from tasks.training.data._detector import flow, labels, tracks
-from tasks.training.data._detector.rounds import DetectorRounds
+from tasks.evaluation.mot import parse_boxes
+from tasks.training.data.teachers import teacher_key
+from tasks.training.detector import flow, labels, tracks
+from tasks.training.detector.rounds import DetectorRounds
+from tasks.training.driver.run import TrainingRun
 from tests.shared import SHARED
 
 _PRESET = "detector"
@@ -105,11 +106,11 @@ def given_boxes(clips: Mapping[str, Clip]) -> Iterator[None]:
     with ExitStack() as stack:
         for each in (
             patch.object(labels, "teacher_ids", ids_of),
-            patch("tasks.training.data._detector.calibration.teacher_ids", ids_of),
+            patch("tasks.training.detector.calibration.teacher_ids", ids_of),
             patch.object(flow, "read_flows", lambda *_: {}),
             patch.object(tracks, "verified_frames", lambda track, *_, **__: set(track)),
             patch.object(labels.LabelledWindow, "_is_changed", property(_nothing_changed)),
-            patch("model.video._detection.why_unsuited", lambda *_: None),
+            patch("model.video.detection.why_unsuited", lambda *_: None),
         ):
             stack.enter_context(each)
         yield

@@ -22,9 +22,11 @@ import numpy as np
 from benchmarks.footage import require
 from benchmarks.keyframes import cpu_seconds
 from benchmarks.watch_footage import DATA, back_and_forth, concatenate, read, write
-from tasks.decoding import Span
-from tasks.ingest import IngestJob, IngestWorker, make_recipe, prepare_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.base.options import RecipeRequest
+from tasks.decoding.spans import Span
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.worker import IngestJob, IngestWorker
 
 SIZE = (1920, 1080)
 RATE = 25

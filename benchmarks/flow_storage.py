@@ -17,11 +17,14 @@ import torch
 
 from benchmarks.footage import davis_frames
 from benchmarks.timing import best_seconds, print_ratios
-from tasks.dataset import open_dataset, publish
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.flow_codec import encode_flow
 from tasks.dataset.frames import FrameReader
-from tasks.ingest import IngestJob, IngestWorker, make_recipe, prepare_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.dataset.publish import publish
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.worker import IngestJob, IngestWorker
 
 SEQUENCES = ("blackswan", "breakdance", "scooter-black")
 NUM_FRAMES = 5

@@ -18,14 +18,14 @@ from benchmarks.timing import best_seconds, print_ratios
 from model.losses.photometric import L1_WEIGHT, NUM_SCALES, SSIM_C1, SSIM_C2, SSIM_WEIGHT
 from model.losses.residual_flow import LOGIT_SCALE, MAX_RESIDUAL_PX
 from model.methods import build_method
-from model.methods._frame_pairs import crop, random_windows, vary_colours
 from model.methods.amd import Amd
+from model.methods.frame_pairs import crop, random_windows, vary_colours
 from model.methods.imas import Imas
 from model.networks.segment_flow import MotionHead, SegmentFlow
 from model.optical_flow.warp import occluded, warp
 from model.precision import computes_bfloat16
-from pipelines.runtime import EXPERIMENTS
-from tasks.experiment import load_experiment
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.experiment.config import load_experiment
 
 PEER = "float32, one direction after the other (peer)"
 

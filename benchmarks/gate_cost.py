@@ -11,17 +11,17 @@ import tempfile
 import time
 from pathlib import Path
 
-from pipelines._resolve import resolve
 from pipelines.request import TrainingRequest
-from tasks.compute import use_threads
+from pipelines.resolve import resolve
+from tasks.base.settings import Settings
+from tasks.compute.allocation import use_threads
 from tasks.dataset.windows import count_frames
-from tasks.distillation import label_datasets
-from tasks.promotion._compare import Comparison
-from tasks.promotion._excerpts import _BUDGET
-from tasks.registry import read_model_files
-from tasks.settings import Settings
-from tasks.training import train_stages
-from tasks.weights import GWM_MODEL
+from tasks.labelling.cache import label_datasets
+from tasks.promotion.compare import Comparison
+from tasks.promotion.excerpts import _BUDGET
+from tasks.registry.model_files import read_model_files
+from tasks.training.driver.train import train_stages
+from tasks.weights.bundled import GWM_MODEL
 
 
 def main(dataset: str, home: Path) -> None:

@@ -11,17 +11,17 @@ import time
 from pathlib import Path
 from unittest.mock import patch
 
-from model.video import VideoPredictor
-from pipelines._resolve import resolve
+from model.video.predictor import VideoPredictor
 from pipelines.demo import PRESET, isolate_in
 from pipelines.request import TrainingRequest
-from tasks.compute import use_threads
-from tasks.distillation import label_datasets
-from tasks.footage.rendering import render_footage
-from tasks.ingest_options import RecipeRequest
-from tasks.promotion import judge_training
-from tasks.storage import location
-from tasks.training import train_stages
+from pipelines.resolve import resolve
+from tasks.base.options import RecipeRequest
+from tasks.compute.allocation import use_threads
+from tasks.labelling.cache import label_datasets
+from tasks.promotion.verdict import judge_training
+from tasks.storage.location import location
+from tasks.synthetic.footage import render_footage
+from tasks.training.driver.train import train_stages
 
 
 def main(folder: Path) -> None:

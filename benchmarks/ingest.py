@@ -20,10 +20,12 @@ import cv2
 import numpy as np
 import torch
 
-from tasks.footage import Frame
-from tasks.ingest import VideoOutcome, make_recipe, prepare_ingest, run_ingest
-from tasks.ingest_options import RecipeRequest
-from tasks.settings import Settings
+from tasks.base.options import RecipeRequest
+from tasks.base.settings import Settings
+from tasks.footage.frames import Frame
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.outcome import VideoOutcome
+from tasks.ingest.recipes import make_recipe
 
 NUM_VIDEOS = 6
 NUM_FRAMES = 24
@@ -101,7 +103,7 @@ def overhead_ms(folder: Path) -> float:
 
     still = torch.zeros(1, 2, 48, 64)
     with (
-        patch("tasks.ingest._worker.iterate_frames", frames),
+        patch("tasks.ingest.worker.iterate_frames", frames),
         patch("model.optical_flow.dis.DisEstimator.flow", lambda self, pairs: still.expand(len(pairs), -1, -1, -1)),
     ):
         run_ingest(

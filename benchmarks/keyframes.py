@@ -13,8 +13,10 @@ from pathlib import Path
 import av
 import psutil
 
-from tasks.ingest import IngestJob, IngestWorker, make_recipe, prepare_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.base.options import RecipeRequest
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.worker import IngestJob, IngestWorker
 
 NUM_FRAMES = 48
 FRAME_RATE = 25

@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks.commands import segment
-from tasks.prediction import MAX_CHUNK_FRAMES
+from tasks.prediction.clips import MAX_CHUNK_FRAMES
 from tasks.visualisation.video import VideoWriter
 
 HEIGHT = 144

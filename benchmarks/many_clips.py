@@ -29,16 +29,18 @@ import ray
 
 from benchmarks.million_videos import RECIPE, peak_megabytes
 from pipelines.commands.output import segment
-from tasks.compute._actors import ActorGroup, _Host
+from tasks.base.settings import Settings
+from tasks.compute.actors import ActorGroup, _Host
 from tasks.compute.cluster import ray_session
-from tasks.dataset import DatasetPin, StoredClip, WrittenShard, publish
 from tasks.dataset.masks import MaskMethod, WrittenMasks
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import ClipCard, dataset
-from tasks.segmentation.results._result_folder import PAGE_FILE, RESULT_FILE
-from tasks.segmentation.runs._clip_run import ClipTask
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.dataset.publish import publish
+from tasks.dataset.snapshot import DatasetPin, StoredClip, WrittenShard
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation import dataset
+from tasks.segmentation.results.cards import ClipCard
+from tasks.segmentation.results.result_folder import PAGE_FILE, RESULT_FILE
+from tasks.segmentation.runs.clip_run import ClipTask
+from tasks.storage.location import location
 
 NODE = {"CPU": 16.0, "memory": 64e9}
 NUM_FRAMES = 250
@@ -123,8 +125,8 @@ def segment_footage(folder: Path, num_nodes: int, pattern: str = "") -> tuple[in
     settings = Settings(ray_address="simulated") if num_nodes else Settings(ingest_actors=0)
     with (
         patch("pipelines.masks.load_settings", lambda: settings),
-        patch("tasks.segmentation.runs._segment.should_parallelise", lambda *_: True),
-        patch("tasks.segmentation.runs._segment.segment_task", fake_segment_task),
+        patch("tasks.segmentation.runs.segment.should_parallelise", lambda *_: True),
+        patch("tasks.segmentation.runs.segment.segment_task", fake_segment_task),
         printed.open("w") as file,
         redirect_stdout(file),
     ):

@@ -19,11 +19,13 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from benchmarks.timing import best_seconds, print_ratios
-from tasks.dataset import SCHEMA_VERSION, Recipe, StoredClip, StoredShard
 from tasks.dataset.masks import MASK_COLUMNS, MaskMethod, decode_objects, write_masks
+from tasks.dataset.recipe import Recipe
 from tasks.dataset.rows import read_rows
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import StoredClip, StoredShard
 from tasks.segmentation.objects import read_clip_ids
-from tasks.storage import location
+from tasks.storage.location import location
 
 PEER = "PNG (peer)"
 

@@ -17,23 +17,20 @@ from contextlib import redirect_stdout
 from pathlib import Path
 from unittest.mock import patch
 
-from tasks.dataset import SCHEMA_VERSION, Recipe, WrittenShard, open_dataset
-from tasks.dataset._fingerprint import NUM_BYTES
+from tasks.base.errors import FootageError
+from tasks.base.options import IngestPolicy
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.clips import ClipFacts
-from tasks.errors import FootageError
-from tasks.footage import FootageItem
-from tasks.ingest import (
-    IngestJob,
-    IngestPlan,
-    PlannedVideo,
-    VideoOutcome,
-    WantedVideo,
-    WorkDone,
-    rejection_of,
-    run_ingest,
-)
-from tasks.ingest_options import IngestPolicy
-from tasks.settings import Settings
+from tasks.dataset.fingerprint import NUM_BYTES
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import WrittenShard
+from tasks.footage.search import FootageItem
+from tasks.ingest.ingest import run_ingest
+from tasks.ingest.outcome import VideoOutcome
+from tasks.ingest.plan import IngestPlan, PlannedVideo, WantedVideo
+from tasks.ingest.worker import IngestJob, WorkDone, rejection_of
 
 RECIPE = Recipe(schema_version=SCHEMA_VERSION)
 FRAMES_PER_VIDEO = 100
@@ -135,7 +132,7 @@ def simulate(num_videos: int, actors: int, folder: Path, policy: IngestPolicy | 
             )
             last = now
 
-    with patch("tasks.ingest._ingest.IngestWorker", FakeWorker):
+    with patch("tasks.ingest.ingest.IngestWorker", FakeWorker):
         summary = run_ingest(plan, dataset, Settings(ingest_actors=actors), on_video=tell)
     seconds = time.monotonic() - started
     cpu_seconds = time.process_time() - started_cpu

@@ -26,11 +26,12 @@ from benchmarks.schedule import INGEST, MASKS, RETRAIN, Installation
 from benchmarks.scoreboard.clips import Clip, find_clips
 from benchmarks.scoreboard.measure import PRODUCT, measure
 from benchmarks.scoreboard.product import Product
-from pipelines.runtime import environment_defaults
-from tasks.dataset import open_dataset
-from tasks.promotion import DecisionRecord, read_decisions
-from tasks.registry import CHAMPION, find_alias
-from tasks.settings import Settings
+from pipelines.runtime.environment import environment_defaults
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
+from tasks.promotion.ledger import read_decisions
+from tasks.promotion.record import DecisionRecord
+from tasks.registry.versions import CHAMPION, find_alias
 from tests.shared import SHARED
 
 MODEL = "month"

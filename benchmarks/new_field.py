@@ -23,7 +23,8 @@ import gwm
 from benchmarks.footage import require
 from benchmarks.scoreboard.scores import score_detections
 from benchmarks.watch_footage import DATA, read, write
-from model.masks import Image, object_extents
+from model.masks.ids import object_extents
+from model.masks.shapes import Image
 
 _GROUNDS = ("nothing_moves/moving_rocky_trail", "nothing_moves/moving_drone_valley", "footage/stream_runs_past_stones")
 _SIZE = (480, 272)

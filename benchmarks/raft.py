@@ -17,7 +17,7 @@ from torchvision.models.optical_flow import RAFT, raft_large
 
 from benchmarks.footage import davis_frames
 from benchmarks.timing import best_seconds, print_ratios
-from model.optical_flow import clip_flows
+from model.optical_flow.estimator import clip_flows
 from model.optical_flow.raft import RaftEstimator, crop_padding, padding_to_multiple
 
 PEER = "torchvision (peer)"

@@ -21,9 +21,9 @@ import av
 
 from benchmarks.footage import require
 from benchmarks.scoreboard.scores import score_detections, score_tracks
-from pipelines.commands._long_footage import long_run_notice
+from pipelines.commands.long_footage import long_run_notice
+from tasks.base.settings import Settings
 from tasks.segmentation.objects import read_clip_ids
-from tasks.settings import Settings
 from tasks.visualisation.video import VideoWriter
 from tests.shared import SHARED
 from tests.video_files import repeat_video

@@ -17,8 +17,9 @@ from prefect.client.schemas.responses import DeploymentResponse
 from prefect.client.schemas.schedules import CronSchedule
 
 from benchmarks.scoreboard.cache import ROOT
-from pipelines.runtime import password_file, servers
-from tasks.settings import Settings
+from pipelines.runtime import servers
+from pipelines.runtime.password import password_file
+from tasks.base.settings import Settings
 
 INGEST = "ingest-footage"
 RETRAIN = "retrain-on-new-footage"

@@ -19,16 +19,16 @@ import torch
 
 from benchmarks.timing import best_seconds, print_ratios
 from model.methods import build_method
-from tasks.experiment import resolve_experiment
-from tasks.prediction import PredictorSpec
-from tasks.registry import LoadedModel, Provenance
-from tasks.segmentation import segment
+from tasks.experiment.config import resolve_experiment
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry.model_files import LoadedModel, Provenance
+from tasks.segmentation.runs.segment import segment
 
 PEER = "one stage after the other (peer)"
 NUM_FRAMES = 48
 SIZE = (480, 854)
 WIDTH_OF_NETWORK = 16
-STAGES = ("tasks.prediction._clips", "model.video.cues.segments", "tasks.segmentation.results._write")
+STAGES = ("tasks.prediction.clips", "model.video.cues.segments", "tasks.segmentation.results.write")
 
 
 def write_footage(folder: Path) -> None:

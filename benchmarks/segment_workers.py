@@ -18,12 +18,12 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.ingest import write_video
-from tasks.footage import discover
-from tasks.prediction import PredictorSpec, map_items
-from tasks.segmentation import SegmentOptions, clip_tasks, segment
-from tasks.segmentation.runs._clip_run import ClipTask, segment_task
-from tasks.segmentation.runs._segment import reject_crash
-from tasks.settings import Settings
+from tasks.base.settings import Settings
+from tasks.footage.discovery import discover
+from tasks.prediction.spec import PredictorSpec
+from tasks.prediction.workers import map_items
+from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions, segment_task
+from tasks.segmentation.runs.segment import clip_tasks, reject_crash, segment
 from tasks.visualisation.video import VideoWriter
 
 NUM_CLIPS = 40

@@ -25,8 +25,8 @@ import cv2
 
 from benchmarks.commands import Cost, segment
 from benchmarks.footage import davis_frames, require
-from model.masks import Image
-from tasks.settings import Settings
+from model.masks.shapes import Image
+from tasks.base.settings import Settings
 from tasks.visualisation.video import VideoWriter
 from tests.shared import DAVIS
 

@@ -14,11 +14,12 @@ import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 
 from model.video import presets
-from model.video._masks import logit_mean
 from model.video.cues.fusion import Fusion, propagate_keyframes
-from tasks.footage import discover, iterate_frames
-from tasks.prediction import build_predictor
-from tasks.registry import load_motion_model
+from model.video.masks import logit_mean
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
+from tasks.prediction.networks import build_predictor
+from tasks.registry.model_files import load_motion_model
 from tasks.visualisation.pictures import flow_picture, objects_overlay
 from tasks.weights.optical_flow import build_estimator
 

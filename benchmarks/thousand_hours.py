@@ -17,9 +17,12 @@ from multiprocessing import get_context
 from pathlib import Path
 
 from benchmarks.million_videos import RECIPE, peak_megabytes
-from tasks.dataset import WrittenShard, open_dataset, publish
-from tasks.ingest import make_recipe, prepare_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
+from tasks.dataset.publish import publish
+from tasks.dataset.snapshot import WrittenShard
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
 
 
 def write_files(folder: Path, hours: range, videos_per_hour: int) -> None:

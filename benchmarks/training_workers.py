@@ -21,20 +21,21 @@ from torch.multiprocessing import spawn
 
 from benchmarks.ingest import RECIPE
 from model.methods.gwm import Gwm
-from tasks.experiment import ExperimentConfig, load_experiment
-from tasks.footage.rendering import render_footage
-from tasks.ingest import make_recipe, prepare_ingest, run_ingest
-from tasks.registry._runs import mlflow_client
-from tasks.settings import Settings
-from tasks.training import train
-from tasks.training.data._loader import TrainingLoader
-from tasks.training.loop._loop import WorkerContext, training_loop
-from tasks.training.state._job import TrainingJob
+from tasks.base.settings import Settings
+from tasks.experiment.config import ExperimentConfig, load_experiment
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.registry.runs import mlflow_client
+from tasks.synthetic.footage import render_footage
+from tasks.training.data.loader import TrainingLoader
+from tasks.training.driver.train import train
+from tasks.training.loop.loop import WorkerContext, training_loop
+from tasks.training.state.job import TrainingJob
 
 PRESETS = Path(__file__).parents[1] / "pipelines" / "experiments"
 NUM_STEPS = 40
 WARM_UP = 10
-LAUNCH = "tasks.training.driver._train._launch"
+LAUNCH = "tasks.training.driver.train._launch"
 
 
 def experiment() -> ExperimentConfig:

@@ -15,7 +15,7 @@ from typing import Any, get_args, get_type_hints
 
 import gwm
 from model import video
-from model.video.pipelines import FromMotion
+from model.video.from_motion import FromMotion
 from tasks import promotion
 
 _PIPELINES = [type(it.pipeline) for it in vars(video.presets).values() if isinstance(it, video.PredictorConfig)]

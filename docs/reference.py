@@ -11,7 +11,7 @@ from typing import Any, get_args
 import typer
 
 from pipelines.cli import app
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 
 OTHER_VARIABLES = {
     "Deployments": {

@@ -22,21 +22,21 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gwm._clip import Clip, ClipObject
-from gwm._entry import entry_point
-from gwm._masks import Masks
-from gwm._predictor import Predictor, describe
-from gwm._stream import Prediction, Stream
-from gwm._watch import watch
 from gwm.clashes import require_own_packages
+from gwm.clip import Clip, ClipObject
+from gwm.entry import entry_point
+from gwm.masks import Masks
+from gwm.predictor import Predictor, describe
+from gwm.stream import Prediction, Stream
+from gwm.watching import watch
 
 if TYPE_CHECKING:
     from numpy.typing import ArrayLike
     from PIL.Image import Image
 
+    from tasks.base.errors import DatasetError, FootageError, GwmError, InputError
     from tasks.dataset.frames import FrameDataset
-    from tasks.errors import DatasetError, FootageError, GwmError, InputError
-    from tasks.watch import Crossing, Event
+    from tasks.watch.records import Crossing, Event
 
 __all__ = [
     "Clip",
@@ -62,7 +62,7 @@ def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module 'gwm' has no attribute {name!r}")
     require_own_packages()
-    return getattr(import_module("tasks.errors" if name.endswith("Error") else "tasks.watch._records"), name)
+    return getattr(import_module("tasks.base.errors" if name.endswith("Error") else "tasks.watch.records"), name)
 
 
 @entry_point()
@@ -124,8 +124,8 @@ def segment(
         FootageError: If the footage cannot be decoded or exceeds a limit; its ``reason`` attribute says why.
         ImportError: If a module of yours named ``model``, ``tasks`` or ``pipelines`` shadows a package of gwm.
     """
-    from gwm import _arguments as check
-    from gwm._request import clip_request
+    from gwm import arguments as check
+    from gwm.request import clip_request
 
     flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
     is_default = model is None or (isinstance(model, str) and not model)
@@ -170,12 +170,12 @@ def load_dataset(uri: str | Path, version: int | None = None, masks: str | None 
         InputError: If an argument has the wrong type.
         DatasetError: If the dataset or the version does not exist, or the dataset has no masks from that method.
     """
-    from gwm import _arguments as check
+    from gwm import arguments as check
 
     place = check.as_path("uri", uri, "the folder or URI of a dataset")
     check.require(version is None or check.is_integer(version), "version", version, "an integer or None")
     check.require(isinstance(masks, str | None), "masks", masks, "the name of a method, as gwm show lists it, or None")
-    from tasks.dataset import open_dataset
+    from tasks.dataset.catalog import open_dataset
     from tasks.dataset.frames import FrameDataset, FrameReader
     from tasks.dataset.masks import with_masks
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from gwm._entry import UnsupportedSystemError, require_supported_system
 from gwm.clashes import PackageClashError, overwritten, require_own_packages
+from gwm.entry import UnsupportedSystemError, require_supported_system
 
 
 def main() -> None:

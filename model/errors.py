@@ -1,4 +1,4 @@
-"""The root of the error hierarchy and the errors that ``model/`` raises; ``tasks/errors.py`` shows all of them.
+"""The root of the error hierarchy and the errors that ``model/`` raises; ``tasks/base/errors.py`` shows all of them.
 
 Every message says what was received, what was expected, and what to do.
 """

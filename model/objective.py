@@ -19,10 +19,10 @@ from torch import Tensor, nn
 from torch import distributed as dist
 from torch.nn import functional as F
 
-from model.dense_crf import DenseCrf, crf_preset
+from model.dense_crf.crf import DenseCrf, crf_preset
 from model.errors import InputError
 from model.fitting import mask_loss
-from model.foreground import global_motion
+from model.foreground.saliency import global_motion
 from model.images import resize_image
 from model.masks.soft import resize_mask
 from model.methods.base import Method, Segmenter

@@ -24,7 +24,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.dense_crf import DenseCrf, crf_preset
+from model.dense_crf.crf import DenseCrf, crf_preset
 from model.errors import InputError
 from model.foreground.features import FeatureSource, decoder_features
 from model.foreground.similarity import DILATION, cut_out, dilated_match

@@ -13,12 +13,14 @@ from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
 
-from pipelines._training_steps import train_preset
 from pipelines.evaluate import BenchmarkName, FeatureSourceName, score_sequences
-from pipelines.runtime import EXPERIMENTS, load_settings, publish_table, retried
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.runtime.parameters import Preset, one_of
-from tasks.errors import AblationError
-from tasks.evaluation import require_writable
+from pipelines.runtime.progress import publish_table
+from pipelines.runtime.retries import retried
+from pipelines.training_steps import train_preset
+from tasks.base.errors import AblationError
+from tasks.base.text import plural
 from tasks.evaluation.ablation import (
     AblationPlan,
     AblationRequest,
@@ -28,9 +30,10 @@ from tasks.evaluation.ablation import (
     plan_ablation,
 )
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
-from tasks.experiment import ExperimentConfig, load_experiment
-from tasks.storage import Location, location, prove_writable
-from tasks.text import plural
+from tasks.evaluation.files import require_writable
+from tasks.experiment.config import ExperimentConfig, load_experiment
+from tasks.storage.checks import prove_writable
+from tasks.storage.location import Location, location
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 

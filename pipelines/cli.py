@@ -29,8 +29,8 @@ from pipelines.commands import (
     weights,
 )
 from pipelines.commands.json_output import printing_json, with_json_value
-from tasks.credentials import conceal_argument, map_strings, redacted_errors, reveal
-from tasks.errors import printable
+from tasks.base.credentials import conceal_argument, map_strings, redacted_errors, reveal
+from tasks.base.errors import printable
 
 _EVERYDAY = {
     "ingest": "Add footage to a dataset",
@@ -78,8 +78,8 @@ class _Command(TyperCommand):
         return super().parse_args(ctx, [conceal_argument(argument) for argument in args])
 
     def invoke(self, ctx: Any) -> Any:
-        from pipelines.runtime import tidy_refusals
-        from tasks.environment import settle_environment
+        from pipelines.runtime.refusals import tidy_refusals
+        from tasks.base.environment import settle_environment
 
         if weights := ctx.params.get("weights"):  # a Ray worker downloads them itself; only their hash is recorded
             ctx.params["weights"] = map_strings(weights, reveal)
@@ -143,7 +143,7 @@ app = typer.Typer(
 
 def _print_version(wanted: bool) -> None:
     if wanted:
-        from tasks.release import VERSION
+        from tasks.base.release import VERSION
 
         typer.echo(f"gwm {VERSION}")
         raise typer.Exit
@@ -158,7 +158,7 @@ def _root(
     ] = False,
 ) -> None:
     """Label-free video object segmentation: masks and tracks for moving objects, and training on your own footage."""
-    from pipelines.runtime import load_settings, prepare_environment, prepare_ray_driver, show_warnings
+    from pipelines.runtime.environment import load_settings, prepare_environment, prepare_ray_driver, show_warnings
 
     settings = load_settings()
     prepare_environment(settings, debug=debug)

@@ -10,17 +10,17 @@ from typing import Any
 
 from prefect import flow
 
-from pipelines._training_steps import pin_version, train_preset
 from pipelines.ablate import run_table
 from pipelines.evaluate import BenchmarkName, find_model
-from pipelines.runtime import EXPERIMENTS, load_settings
-from tasks.errors import ConfigError
-from tasks.evaluation import describe_model
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
+from pipelines.training_steps import pin_version, train_preset
+from tasks.base.errors import ConfigError
+from tasks.base.text import plural
 from tasks.evaluation.ablation import AblationRequest, AblationRow, AblationTable
-from tasks.experiment import available_presets
-from tasks.storage import location
-from tasks.text import plural
-from tasks.training._internal import Override
+from tasks.evaluation.evaluate import describe_model
+from tasks.experiment.config import available_presets
+from tasks.experiment.presets import Override
+from tasks.storage.location import location
 
 SMALL_PRESETS = {"gwm": "gwm_unet_davis16", "amd": "amd_davis16", "imas": "imas_davis16"}
 """The preset that a bare method name stands for; each is sized for two CPU cores."""

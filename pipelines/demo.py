@@ -16,13 +16,16 @@ from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from pipelines.interrupt import interruptible
-from pipelines.runtime import ConsoleProgress, default_preset, load_settings, password_file, prepare_environment
+from pipelines.runtime.environment import load_settings, prepare_environment
+from pipelines.runtime.password import password_file
+from pipelines.runtime.preset import default_preset
+from pipelines.runtime.progress import ConsoleProgress
 from pipelines.runtime.servers import MLFLOW_PORT, mlflow_command
-from tasks.errors import WeightsError
-from tasks.footage.rendering import render_footage
-from tasks.ingest_options import RecipeRequest
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.base.errors import WeightsError
+from tasks.base.options import RecipeRequest
+from tasks.base.settings import Settings
+from tasks.storage.location import location
+from tasks.synthetic.footage import render_footage
 from tasks.visualisation.pages import percent, render
 
 PRESET = "gwm"
@@ -66,8 +69,8 @@ class _Page:
 
     def measure(self, results: Path, rendered: Path, names: list[str]) -> _Measured:
         """The time is that of the clips themselves, from decoding to the written files."""
-        from tasks.evaluation import score_rendered_results
-        from tasks.segmentation import RESULT_FILE
+        from tasks.evaluation.stored import score_rendered_results
+        from tasks.segmentation.results.result_folder import RESULT_FILE
 
         records = [json.loads((results / name / RESULT_FILE).read_bytes()) for name in names]
         speed = sum(each["num_frames"] for each in records) / sum(each["seconds"] for each in records)

@@ -10,29 +10,30 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines._reports.scores import join_adapted, publish_scores, score_tables
 from pipelines.masks import choose_predictor, progress_position
-from pipelines.runtime import Progress, load_settings, retried
+from pipelines.reports.scores import join_adapted, publish_scores, score_tables
+from pipelines.runtime.environment import load_settings
 from pipelines.runtime.parameters import CrfName, Natural, one_of
-from tasks.compute import num_cpus, select_device
-from tasks.errors import ConfigError
-from tasks.evaluation import (
-    ClusteringBaseline,
-    EvaluationJob,
-    evaluate,
-    log_evaluation,
-    require_writable,
-    with_nulls,
-    work_folder,
-    write_scores,
-)
-from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark, check_annotations, open_benchmark
+from pipelines.runtime.progress import Progress
+from pipelines.runtime.retries import retried
+from tasks.base.errors import ConfigError
+from tasks.base.settings import Settings
+from tasks.compute.allocation import num_cpus
+from tasks.compute.devices import select_device
+from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
+from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.types import Benchmark
+from tasks.evaluation.evaluate import evaluate, log_evaluation
+from tasks.evaluation.files import require_writable, work_folder, write_scores
+from tasks.evaluation.job import ClusteringBaseline, EvaluationJob
 from tasks.evaluation.objects import OBJECT_BENCHMARKS, evaluate_objects
-from tasks.prediction import MIN_ITEMS, baseline_preset, choose_preset
-from tasks.registry import MOTION_MODEL, resolve_model
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.evaluation.report import with_nulls
+from tasks.prediction.networks import baseline_preset, choose_preset
+from tasks.prediction.workers import MIN_ITEMS
+from tasks.registry.registry import resolve_model
+from tasks.storage.location import location
 from tasks.training.adaptation import AdaptationOptions
+from tasks.weights.bundled import MOTION_MODEL
 from tasks.weights.features import FEATURE_NAMES, MergingFeatures
 
 logger = logging.getLogger(__name__)

@@ -7,12 +7,13 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines.runtime import Progress, publish_table, retried
 from pipelines.runtime.parameters import Natural, one_of
-from tasks.dataset import open_dataset
+from pipelines.runtime.progress import Progress, publish_table
+from pipelines.runtime.retries import retried
+from tasks.dataset.catalog import open_dataset
 from tasks.inspection.export import DEFAULT_TAR_BYTES, EXPORT_FORMATS, export_dataset
-from tasks.storage import location
-from tasks.weights import parse_gaps
+from tasks.storage.location import location
+from tasks.weights.optical_flow import parse_gaps
 
 
 @flow(name="export-dataset")

@@ -9,31 +9,25 @@ from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 from prefect.utilities.annotations import opaque
 
-from pipelines._growth import emit_growth
-from pipelines._reports.ingest import IngestRates, publish_drift, report_ingest
-from pipelines.runtime import (
-    Progress,
-    dataset_lock,
-    load_settings,
-    read_pending_sources,
-    retried,
-)
-from tasks.dataset import Recipe, present_recipes
-from tasks.errors import ErrorBudgetError, GwmError, InputError
-from tasks.ingest import (
-    IngestPlan,
-    IngestSummary,
-    VideoOutcome,
-    make_recipe,
-    over_budget,
-    prepare_ingest,
-    run_ingest,
-    size_notice,
-)
-from tasks.ingest_options import IngestPolicy, RecipeRequest
+from pipelines.growth import emit_growth
+from pipelines.reports.ingest import IngestRates, publish_drift, report_ingest
+from pipelines.runtime.environment import load_settings
+from pipelines.runtime.lock import dataset_lock
+from pipelines.runtime.progress import Progress
+from pipelines.runtime.retries import read_pending_sources, retried
+from tasks.base.errors import ErrorBudgetError, GwmError, InputError
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.dataset.catalog import present_recipes
+from tasks.dataset.recipe import Recipe
+from tasks.ingest.cost import size_notice
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.outcome import IngestSummary, VideoOutcome
+from tasks.ingest.plan import IngestPlan
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.report import over_budget
 
 if TYPE_CHECKING:
-    from tasks.inspection.drift import DriftReport
+    from tasks.promotion.drift import DriftReport
 
 logger = logging.getLogger(__name__)
 
@@ -157,11 +151,11 @@ def detect_drift(dataset: str, num_added: int) -> dict[str, Any] | None:
 
 
 def compare_footage(dataset: str, num_added: int = 0) -> DriftReport | None:
-    """Test the footage that is new to the champion for drift (``tasks.inspection.drift``).
+    """Test the footage that is new to the champion for drift (``tasks.promotion.drift``).
 
     An error is only logged, because the ingest itself has succeeded.
     """
-    from tasks.inspection.drift import footage_drift  # loads scipy.stats, which takes a second
+    from tasks.promotion.drift import footage_drift  # loads scipy.stats, which takes a second
 
     try:
         return footage_drift(dataset, load_settings(), num_added=num_added)

@@ -21,7 +21,7 @@ import uvicorn
 from fastapi import Request
 from fastapi.responses import JSONResponse, PlainTextResponse, RedirectResponse
 
-from tasks.errors import GwmError, ServiceError
+from tasks.base.errors import GwmError, ServiceError
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send

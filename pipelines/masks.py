@@ -13,14 +13,16 @@ from datetime import timedelta
 from functools import cache
 from typing import Any
 
-from pipelines.runtime import ConsoleProgress, load_settings
-from tasks.compute import select_device
-from tasks.errors import ConfigError
-from tasks.prediction import PredictorSpec
-from tasks.registry import find_version
-from tasks.segmentation import SegmentOptions, SegmentProgress, segment
-from tasks.segmentation.runs._internal import ClipTask
-from tasks.storage import location
+from pipelines.runtime.environment import load_settings
+from pipelines.runtime.progress import ConsoleProgress
+from tasks.base.errors import ConfigError
+from tasks.compute.devices import select_device
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry.versions import find_version
+from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import segment
+from tasks.storage.location import location
 from tasks.training.adaptation import AdaptationOptions
 
 _DOWNLOAD = "Downloading DINOv2 ViT-S/14 (88 MB, first run only)"

@@ -6,8 +6,8 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pipelines.runtime import AUTO, MethodName
-from tasks.training._internal import Override
+from pipelines.runtime.preset import AUTO, MethodName
+from tasks.experiment.presets import Override
 
 _DEFAULT_METHOD: MethodName = "gwm"
 

@@ -17,43 +17,26 @@ from typing import Any
 from prefect import flow, task
 from prefect.runtime import flow_run
 
-from pipelines import _training_steps as steps
-from pipelines._growth import growth_deferred
-from pipelines._reports.training import describe_retraining, publish_retraining
-from pipelines._resolve import camera_overrides, experiment_of, suits_realtime
+from pipelines import training_steps as steps
 from pipelines.evaluate import BenchmarkName, require_benchmark
+from pipelines.growth import growth_deferred
 from pipelines.ingest import compare_footage, ingest_footage
-from pipelines.request import (
-    Retraining,
-    TrainingRequest,
-    training_id_prefix,
-)
-from pipelines.runtime import (
-    AUTO,
-    EXPERIMENTS,
-    load_settings,
-    retried,
-)
+from pipelines.reports.training import describe_retraining, publish_retraining
+from pipelines.request import Retraining, TrainingRequest, training_id_prefix
+from pipelines.resolve import camera_overrides, experiment_of, suits_realtime
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.runtime.parameters import Natural, PresetOrAuto
-from tasks.dataset import open_dataset
-from tasks.experiment import load_experiment
-from tasks.ingest import is_camera_sample
-from tasks.ingest_options import IngestPolicy, RecipeRequest
-from tasks.promotion import (
-    delete_rejected_versions,
-    last_judged_version,
-    new_share,
-    read_decisions,
-)
-from tasks.registry import (
-    REALTIME,
-    camera_model_name,
-)
-from tasks.training import (
-    discard_idle_trainings,
-    discard_training,
-)
-from tasks.training._internal import TakenOverError, one_at_a_time
+from pipelines.runtime.preset import AUTO
+from pipelines.runtime.retries import retried
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.dataset.catalog import open_dataset
+from tasks.experiment.config import load_experiment
+from tasks.ingest.recipes import is_camera_sample
+from tasks.promotion.ledger import delete_rejected_versions, last_judged_version, new_share, read_decisions
+from tasks.registry.bundled import REALTIME
+from tasks.registry.versions import camera_model_name
+from tasks.training.state.lock import one_at_a_time
+from tasks.training.state.run_folder import TakenOverError, discard_idle_trainings, discard_training
 
 ABANDONED_AFTER = timedelta(days=1)
 
@@ -177,7 +160,7 @@ def _retrain(
     comparison = steps.compare_with_baseline(run, model, steps.score_on_benchmark(model, benchmark, root))
     decision = steps.decide_promotion(run, model, comparison)
     assert decision is not None
-    clean_up(name, model.model_uri, model._other_model_uri, wait_for=[decision])
+    clean_up(name, model.model_uri, model.other_model_uri, wait_for=[decision])
     return describe_retraining(labels, model, comparison, decision, cause if is_due else "asked for")
 
 

@@ -8,16 +8,19 @@ from typing import Annotated, Any
 from prefect import flow, get_run_logger, task
 from pydantic import Field
 
-from pipelines._priority import yield_cpus
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_predictor, resolve_alias, write_masks
-from pipelines.runtime import Progress, publish_table, retried
+from pipelines.priority import yield_cpus
 from pipelines.runtime.parameters import CrfName, Natural, Seconds, Share, one_of
-from tasks.errors import InputError
-from tasks.footage import DecodeOptions, discover
-from tasks.object_options import ObjectOptions
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import MASK_FORMATS, SegmentOptions
+from pipelines.runtime.progress import Progress, publish_table
+from pipelines.runtime.retries import retried
+from tasks.base.errors import InputError
+from tasks.base.object_options import ObjectOptions
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.results.formats import MASK_FORMATS
+from tasks.segmentation.runs.clip_run import SegmentOptions
 from tasks.weights.optical_flow import ESTIMATORS
 
 _MAX_ROWS = 1000  # of the table artifact, which Prefect's database keeps for every run

@@ -8,13 +8,16 @@ from typing import Any
 
 from prefect import flow, get_run_logger, task
 
-from pipelines._priority import yield_cpus
 from pipelines.evaluate import find_model
 from pipelines.masks import choose_predictor
-from pipelines.runtime import Progress, load_settings, publish_facts, retried
+from pipelines.priority import yield_cpus
+from pipelines.runtime.environment import load_settings
+from pipelines.runtime.progress import Progress, publish_facts
+from pipelines.runtime.retries import retried
 from pipelines.segment import pin_model_version
-from tasks.dataset import StoredClip, dataset_exists
-from tasks.prediction import PredictorSpec
+from tasks.dataset.catalog import dataset_exists
+from tasks.dataset.snapshot import StoredClip
+from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.dataset import segment_dataset
 
 

@@ -1,7 +1,7 @@
 """Flows ``train-gwm`` and ``refine-model``: train a preset, or refine a model, on a dataset version.
 
 ``train-gwm`` trains every method; the deployments ``train-amd`` and ``train-imas`` call it with another ``method``.
-The steps of both flows are the Prefect tasks in ``_training_steps.py``.
+The steps of both flows are the Prefect tasks in ``training_steps.py``.
 """
 
 from __future__ import annotations
@@ -11,19 +11,16 @@ from typing import Any
 
 from prefect import flow
 
-from pipelines import _training_steps as steps
-from pipelines._reports.training import report_training
+from pipelines import training_steps as steps
 from pipelines.evaluate import BenchmarkName, evaluate_model, require_benchmark
+from pipelines.reports.training import report_training
 from pipelines.request import TrainingRequest
-from pipelines.runtime import (
-    AUTO,
-    MethodName,
-    log_step,
-)
 from pipelines.runtime.parameters import Natural, PresetOrAuto
+from pipelines.runtime.preset import AUTO, MethodName
+from pipelines.runtime.progress import log_step
 from pipelines.segment import pin_model_version
-from tasks.errors import ConfigError
-from tasks.text import plural
+from tasks.base.errors import ConfigError
+from tasks.base.text import plural
 
 
 @flow(name="train-gwm")

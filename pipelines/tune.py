@@ -6,12 +6,14 @@ from typing import Annotated, Any
 
 from prefect import flow, task
 
-from pipelines._training_steps import pin_version, train_preset
 from pipelines.evaluate import FeatureSourceName, find_model
-from pipelines.runtime import Progress, load_settings, publish_table, retried
+from pipelines.runtime.environment import load_settings
 from pipelines.runtime.parameters import Preset, one_of
-from tasks.compute import select_device
-from tasks.errors import ConfigError
+from pipelines.runtime.progress import Progress, publish_table
+from pipelines.runtime.retries import retried
+from pipelines.training_steps import pin_version, train_preset
+from tasks.base.errors import ConfigError
+from tasks.compute.devices import select_device
 from tasks.evaluation.tuning import (
     NUM_SEGMENTS,
     PARAMETERS,
@@ -22,8 +24,8 @@ from tasks.evaluation.tuning import (
     save_tuned,
     score_options,
 )
-from tasks.storage import location
-from tasks.training._internal import Override
+from tasks.experiment.presets import Override
+from tasks.storage.location import location
 from tasks.weights.features import MergingFeatures
 
 

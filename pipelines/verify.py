@@ -6,12 +6,14 @@ from typing import Any
 
 from prefect import flow, task
 
-from pipelines.runtime import Progress, load_settings, publish_table, retried
+from pipelines.runtime.environment import load_settings
 from pipelines.runtime.parameters import Natural
-from tasks.dataset import open_dataset
-from tasks.errors import DatasetError
+from pipelines.runtime.progress import Progress, publish_table
+from pipelines.runtime.retries import retried
+from tasks.base.errors import DatasetError
+from tasks.base.text import plural
+from tasks.dataset.catalog import open_dataset
 from tasks.inspection.verify import VerifyReport, verify_dataset
-from tasks.text import plural
 
 PROBLEMS_IN_ERROR = 20  # the table of the flow run lists all
 

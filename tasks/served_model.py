@@ -20,13 +20,13 @@ from mlflow.protos.databricks_pb2 import INVALID_PARAMETER_VALUE
 from numpy.typing import NDArray
 from torch import Tensor
 
-from model.masks import Image, Mask
-from model.video.pipelines import TrainedMethod
+from model.masks.shapes import Image, Mask
+from model.video.trained_method import TrainedMethod
+from tasks.base.errors import FootageError, InputError
 from tasks.decoding.images import decode_image
-from tasks.errors import FootageError, InputError
-from tasks.prediction import build_predictor, preset_of_method
-from tasks.registry import LoadedModel, load_model
-from tasks.registry._internal import read_request
+from tasks.prediction.networks import build_predictor, preset_of_method
+from tasks.registry.model_files import LoadedModel, load_model
+from tasks.registry.request_limits import read_request
 
 _SERVER_MODULE = "mlflow.pyfunc.scoring_server.app"
 _MAX_CLIP_PIXELS = 256_000_000  # the frames of a clip are in memory together

@@ -18,49 +18,20 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 LAYERS = ("model", "tasks", "pipelines", "gwm")
 
-ROOMS = (
-    "storage",
-    "compute",
-    "decoding",
-    "visualisation",
-    "footage",
-    "dataset",
-    "weights",
-    "registry",
-    "ingest",
-    "training",
-    "prediction",
-    "segmentation",
-    "review",
-    "watch",
-    "evaluation",
-    "promotion",
-    "distillation",
-    "inspection",
-    "recipes",
+PACKAGES = (
+    *("base", "storage", "compute", "decoding", "visualisation", "footage", "synthetic", "dataset", "weights"),
+    *("experiment", "registry", "ingest", "training", "prediction", "segmentation", "review", "watch", "evaluation"),
+    *("inspection", "promotion", "labelling"),
     *("served_model", "gwm_model_loader"),  # files that registered models name
-    "_legacy",
 )
-"""The rooms of tasks/: each may import those before it."""
+"""The contents of tasks/: each may import those before it."""
 
-INNER_ROOMS = {
-    "training": ("data", "plans", "state", "loop", "driver", "adaptation", "_internal"),
+SUBPACKAGES = {
+    "training": ("data", "detector", "plans", "state", "loop", "driver", "adaptation"),
     "segmentation": ("objects", "provenance", "measures", "results", "runs", "mask_commits", "dataset"),
-    "review": ("corrections", "local_edits", "prompted", "session", "learn_clicks"),
+    "review": ("corrections", "local_edits", "prompted", "session"),
 }
-"""The rooms and files in large rooms: each may import those before it."""
-
-LEAVES = (
-    *("errors", "release", "text", "lazy", "limits", "settings", "experiment", "_presets", "experiment_upgrade"),
-    *("ingest_options", "object_options", "credentials", "documents", "environment", "local_paths", "orphans"),
-)
-"""What lies loose in tasks/, for all rooms. These files import no room."""
-
-LEGACY_HELPERS = {
-    *("model._legacy.importer", "tasks._legacy.settings"),
-    *("pipelines._legacy.commands", "pipelines._legacy.parameters"),
-}
-"""The modules of the ``_legacy`` packages that other code may import. The rest is reached only through aliases."""
+"""The contents of the large packages, likewise."""
 
 MODEL_MAY_IMPORT = {
     *("torch", "numpy", "timm", "torchvision", "jaxtyping", "safetensors", "numba"),
@@ -69,11 +40,11 @@ MODEL_MAY_IMPORT = {
 ONLY_IN = {
     "safetensors": "model.weights",
     "numba": "model.compiled",
-}  # inside model/: one room each
-TASKS_MAY_NOT_IMPORT = {"prefect", "prefect_ray", "pipelines", "gwm", "tests", "benchmarks"}
-PIPELINES_MAY_NOT_IMPORT = {"ray", "prefect_ray", "gwm", "tests", "benchmarks"}
+}  # inside model/: one module each
+TASKS_MAY_NOT_IMPORT = {"prefect", "prefect_ray", "pipelines", "gwm", "recipes", "tests", "benchmarks"}
+PIPELINES_MAY_NOT_IMPORT = {"ray", "prefect_ray", "gwm", "recipes", "tests", "benchmarks"}
 GWM_MAY_IMPORT = {"tasks", "numpy", "PIL", "pipelines", "gwm"}
-PIPELINES_MAY_IMPORT_OF_MODEL = {"model.errors", "model._legacy.importer"}
+PIPELINES_MAY_IMPORT_OF_MODEL = {"model.errors", "model.memory"}
 
 MACHINE_PATH = re.compile(r"(?<![\w.:/}\-])/(?:home|root|Users|work|mnt|tmp(?!/ray/))/\w|[A-Z]:\\Users")
 REGISTRY_HOST = re.compile(
@@ -101,7 +72,7 @@ def project_modules(root: Path = ROOT) -> dict[str, str]:
 
 def python_files(root: Path = ROOT) -> list[Path]:
     """Return every Python file of the project, tests and benchmarks included."""
-    folders = (*LAYERS, "tests", "benchmarks", "infra")
+    folders = (*LAYERS, "recipes", "tests", "benchmarks", "infra")
     return [path for folder in folders for path in sorted((root / folder).rglob("*.py"))]
 
 
@@ -182,54 +153,36 @@ def _why_banned(module: str, name: str) -> str | None:
     return None
 
 
-def room_complaints(modules: Mapping[str, str]) -> list[str]:
-    """Complain about imports of a private file of another room, and of a room that comes later."""
+def order_complaints(modules: Mapping[str, str]) -> list[str]:
+    """Complain about imports of a package of tasks/ that comes later than the importing one."""
     return [
         f"{module} imports {imported.name}: {reason}"
         for module, source in modules.items()
         for imported in imports_of(source, modules)
-        if (reason := _why_not_from_there(module, imported.name))
+        if (reason := _why_too_late(module.split("."), imported.name.split(".")))
     ]
 
 
-def _why_not_from_there(module: str, name: str) -> str | None:
-    if name.split(".")[0] not in LAYERS:
-        return None
-    shared = (it for it in INNER_ROOMS if module.startswith(f"tasks.{it}") and name.startswith(f"tasks.{it}."))
-    depth, rooms = next(((3, INNER_ROOMS[it]) for it in shared), (2, ROOMS))
-    own = module.split(".")[:depth]
-    other = name.split(".")[:depth]
-    if own == other or own[0] == other[0] == "gwm":  # gwm is a single package
-        return None
-    if _may_take_legacy(module, name):
-        return None
-    if module.endswith("._internal") and name.startswith(module.removesuffix("_internal")):
-        return None
-    if "._" in name.removesuffix("._internal") and not _is_shared_in_layer(module, name):
-        return f"private; take it from {'.'.join(other)}"
-    is_leaf = own[-1] in LEAVES or module in LEGACY_HELPERS
-    if own[0] == other[0] == "tasks" and is_leaf and other[-1] in ROOMS and depth == 2:
-        return f"every room may import {own[-1]}, so it may import none"
-    if own[:-1] == other[:-1] and {own[-1], other[-1]} <= set(rooms):
-        return f"{other[-1]} comes after {own[-1]}" if rooms.index(other[-1]) > rooms.index(own[-1]) else None
+def _why_too_late(own: list[str], other: list[str]) -> str | None:
+    orders = {("tasks",): PACKAGES} | {("tasks", name): order for name, order in SUBPACKAGES.items()}
+    for parent, order in orders.items():
+        names = [each[len(parent)] for each in (own, other) if tuple(each[: len(parent)]) == parent != tuple(each)]
+        if len(names) == 2 and order.index(names[1]) > order.index(names[0]):
+            return f"{names[1]} comes after {names[0]}"
     return None
 
 
-def _is_shared_in_layer(module: str, name: str) -> bool:
-    """Whether a private file or package lies directly in the importer's layer, which may use it anywhere."""
-    layer, _, path = name.partition(".")
-    return (
-        module.startswith(f"{layer}.") and path.startswith("_") and "._" not in path and not path.startswith("_legacy")
-    )
-
-
-def _may_take_legacy(module: str, name: str) -> bool:
-    """Whether this import is exempt from privacy: that of a table or a helper, or a wrapper's in its own layer."""
-    layer = module.split(".")[0]
-    if name in LEGACY_HELPERS or (module == layer and name == f"{layer}._legacy.aliases"):
-        return True
-    is_wrapper = module.startswith(f"{layer}._legacy.") and module not in LEGACY_HELPERS
-    return is_wrapper and name.startswith(f"{layer}.")
+def private_imports(modules: Mapping[str, str]) -> list[str]:
+    """Complain about files with a leading underscore, and about imports of names with one."""
+    files = [module for module in modules if re.search(r"\._[^_]", module)]
+    return files + [
+        f"{module} imports {alias.name} of {node.module}"
+        for module, source in modules.items()
+        for node, _ in _import_statements(source)
+        if isinstance(node, ast.ImportFrom) and node.module in modules
+        for alias in node.names
+        if alias.name.startswith("_")
+    ]
 
 
 def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> list[str]:
@@ -248,11 +201,11 @@ def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> lis
     return complaints
 
 
-def unknown_rooms(modules: Mapping[str, str]) -> set[str]:
-    """Return folders and files of tasks/ that are neither a room nor a leaf, and of a large room no room."""
-    loose = {module.split(".")[1] for module in modules if module.startswith("tasks.")} - {*ROOMS, *LEAVES}
-    for room, inner in INNER_ROOMS.items():
-        loose |= {module.split(".")[2] for module in modules if module.startswith(f"tasks.{room}.")} - set(inner)
+def unknown_packages(modules: Mapping[str, str]) -> set[str]:
+    """Return the folders and files of tasks/ and of its large packages that have no place in the order."""
+    loose = {module.split(".")[1] for module in modules if module.startswith("tasks.")} - set(PACKAGES)
+    for package, inner in SUBPACKAGES.items():
+        loose |= {module.split(".")[2] for module in modules if module.startswith(f"tasks.{package}.")} - set(inner)
     return loose
 
 

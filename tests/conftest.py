@@ -20,7 +20,7 @@ import numpy as np
 import pytest
 import torch
 
-from tasks.settings import RAY_DEFAULTS
+from tasks.base.settings import RAY_DEFAULTS
 from tests import s3_server
 from tests.shared import SHARED, shared_or_skip
 from tests.startup import python_path
@@ -125,7 +125,7 @@ def _quick_mlflow(tmp_path_factory: pytest.TempPathFactory) -> None:
 @pytest.fixture(scope="session", autouse=True)
 def _ray_starts_as_in_the_product() -> Iterator[None]:
     """Start the Ray nodes of this process without queries of cloud metadata addresses, and with a long timeout."""
-    from tasks.compute._ray_start import long_start_timeout, without_usage_stats_process
+    from tasks.compute.ray_start import long_start_timeout, without_usage_stats_process
 
     with without_usage_stats_process(), long_start_timeout():
         yield
@@ -189,6 +189,7 @@ def pretrained_weights(request: pytest.FixtureRequest, monkeypatch: pytest.Monke
 @pytest.fixture
 def sam2_weights(pretrained_weights: None) -> Path:
     """The checkpoint of SAM 2 (156 MB)."""
-    from tasks.weights import CLICK_WEIGHTS, fetch_weights
+    from tasks.weights.catalogue import CLICK_WEIGHTS
+    from tasks.weights.fetch import fetch_weights
 
     return fetch_weights(CLICK_WEIGHTS).path

@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
-from tasks.errors import FootageError
-from tasks.footage import DecodeOptions, FootageItem, Frame, discover, iterate_frames
+from tasks.base.errors import FootageError
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions, Frame, iterate_frames
+from tasks.footage.search import FootageItem
 from tests.video_files import frame_number
 
 

@@ -21,10 +21,11 @@ from tests.architecture import (
     layer_complaints,
     machine_complaints,
     method_complaints,
+    order_complaints,
+    private_imports,
     project_modules,
-    room_complaints,
     tracked_files,
-    unknown_rooms,
+    unknown_packages,
 )
 
 MODULES = project_modules()
@@ -64,14 +65,19 @@ def test_imports_point_one_way() -> None:
     assert layer_complaints(MODULES) == []
 
 
-def test_rooms_import_only_the_faces_of_earlier_rooms() -> None:
-    assert unknown_rooms(MODULES) == set()
-    assert room_complaints(MODULES) == []
+def test_packages_import_only_earlier_ones() -> None:
+    assert unknown_packages(MODULES) == set()
+    assert order_complaints(MODULES) == []
+
+
+def test_what_modules_share_has_no_underscore() -> None:
+    assert private_imports(MODULES) == []
+    assert len(private_imports({"tasks._a": "", "tasks.b": "from tasks._a import _c, d"})) == 2
 
 
 def test_the_trackers_import_no_cues_and_the_cues_no_steps() -> None:
     graph = import_graph(MODULES, module_level_only=False)
-    for lower, upper in (("tracking", "cues"), ("tracking", "_steps"), ("cues", "_steps")):
+    for lower, upper in (("tracking", "cues"), ("tracking", "steps"), ("cues", "steps")):
         imported = {name for module in graph if module.startswith(f"model.video.{lower}.") for name in graph[module]}
         assert imported
         assert not [name for name in imported if name.startswith(f"model.video.{upper}")]
@@ -118,7 +124,7 @@ def test_model_runs_without_the_other_libraries() -> None:
     ("module", "source", "reason"),
     [
         ("model.networks.unet", "import pyarrow", "model/ may import"),
-        ("model.networks.unet", "from tasks.errors import StorageError", "model/ may import"),
+        ("model.networks.unet", "from tasks.base.errors import StorageError", "model/ may import"),
         ("model.networks.unet", "def f():\n    import numba", "belongs in model.compiled only"),
         ("model.optical_flow.raft", "from . import types", "relative imports"),
         ("tasks.training._train", "import prefect.artifacts", "knows neither Prefect"),
@@ -148,64 +154,16 @@ def test_a_right_import_passes(module: str, source: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("module", "source", "reason"),
+    ("earlier", "later", "reason"),
     [
-        ("tasks.ingest._plan", "from tasks.dataset._recipe import Recipe", "take it from tasks.dataset"),
-        ("pipelines.train", "def f():\n    from tasks.training import _loop", "take it from tasks.training"),
-        ("pipelines.train", "from tasks._presets import Override", "private"),
-        ("pipelines.train", "from pipelines.runtime._lock import dataset_lock", "take it from pipelines.runtime"),
-        ("tasks.ingest._plan", "from tasks.training._internal import hold_out", "training comes after ingest"),
-        ("tasks.training._internal", "from tasks.dataset._recipe import Recipe", "take it from tasks.dataset"),
-        ("tasks.dataset._recipe", "from tasks.ingest import plan_ingest", "ingest comes after dataset"),
-        ("tasks.training._loop", "from model.losses._folding import fold", "take it from model.losses"),
-        ("tasks.segmentation.runs._a", "from tasks.segmentation.results._write import A", "segmentation.results"),
-        ("tasks.segmentation.results._a", "from tasks.segmentation.runs import A", "runs comes after results"),
-        ("tasks.segmentation", "from tasks.segmentation.runs._segment import segment", "tasks.segmentation.runs"),
-        (
-            "tasks.review.local_edits._clicks",
-            "from tasks.segmentation.runs._segment import segment",
-            "take it from tasks.segmentation",
-        ),
+        ("tasks.ingest.plan", "tasks.training.plans", "training comes after ingest"),
+        ("tasks.base.settings", "tasks.storage", "storage comes after base"),
+        ("tasks.segmentation.results.write", "tasks.segmentation.runs.segment", "runs comes after results"),
     ],
 )
-def test_an_import_of_a_private_file_is_found(module: str, source: str, reason: str) -> None:
-    modules = {module: source, "tasks.training._loop": "", "tasks.dataset._recipe": ""} | {module: source}
-    (complaint,) = room_complaints(modules)
+def test_only_the_import_of_a_later_package_is_found(earlier: str, later: str, reason: str) -> None:
+    (complaint,) = order_complaints({earlier: f"import {later}", later: f"import {earlier}"})
     assert reason in complaint
-
-
-@pytest.mark.parametrize(
-    ("module", "source"),
-    [
-        ("tasks.ingest._plan", "from tasks.dataset import Recipe\nfrom tasks.ingest._names import ClipNames"),
-        ("pipelines.train", "from tasks.training._internal import Override\nimport pipelines._reports.scores"),
-        ("tasks.training._internal", "from tasks.training.driver._former import restoring_overrides"),
-        ("tasks.training._loop", "from tasks.dataset.frames import FrameReader\nfrom tasks.errors import GwmError"),
-        (
-            "tasks.segmentation.runs._a",
-            "from tasks.segmentation.runs._b import B\nimport tasks.segmentation.results",
-        ),
-    ],
-)
-def test_an_import_of_a_face_passes(module: str, source: str) -> None:
-    assert room_complaints({module: source}) == []
-
-
-@pytest.mark.parametrize(
-    ("module", "imported", "is_allowed"),
-    [
-        ("tasks._legacy.datasets", "tasks.dataset._catalog", True),
-        ("tasks._legacy.datasets", "model.masks._ids", False),
-        ("tasks.registry._runs", "tasks._legacy.settings", True),
-        ("tasks.registry._runs", "tasks._legacy.datasets", False),
-        ("tasks._legacy.settings", "tasks.dataset", False),
-        ("pipelines.train", "pipelines._legacy.training", False),
-    ],
-)
-def test_legacy_wrappers_may_use_their_whole_layer_and_are_not_imported(
-    module: str, imported: str, is_allowed: bool
-) -> None:
-    assert (room_complaints({module: f"import {imported}"}) == []) == is_allowed
 
 
 def test_a_question_for_the_method_is_found() -> None:
@@ -236,8 +194,7 @@ def test_a_cycle_through_a_loose_file_or_a_dynamic_import_is_found() -> None:
         "tasks.prediction": "import tasks.registry.loader",
     }
     assert find_cycle(import_graph(modules, module_level_only=False)) is not None
-    assert ["served_model comes after registry" in each for each in room_complaints(modules)] == [True]
-    assert room_complaints({"tasks.settings": "import tasks.storage"})
+    assert ["served_model comes after registry" in each for each in order_complaints(modules)] == [True]
 
 
 def test_imports_for_type_checking_are_not_module_level() -> None:
@@ -261,7 +218,7 @@ def test_other_paths_pass(line: str) -> None:
 
 
 def test_the_loop_the_gate_and_the_flows_do_not_ask_for_the_kind_of_model() -> None:
-    asks = re.compile(r"\b(is_student|is_causal|(Legacy)?Student\w*|Things\w*|Gwm(Cue)?(Config)?|method\.name)\b")
+    asks = re.compile(r"\b(is_student|is_causal|(First)?Student\w*|Things\w*|Gwm(Cue)?(Config)?|method\.name)\b")
     files = [*ROOT.glob("tasks/training/loop/*.py"), *ROOT.glob("tasks/promotion/*.py")]
     files += [ROOT / "pipelines" / f"{name}.py" for name in ("train", "retrain", "request")]
     assert not {file.name: found[0] for file in files if (found := asks.search(file.read_text()))}

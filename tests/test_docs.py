@@ -8,7 +8,7 @@ import runpy
 import numpy as np
 from typer.main import get_command
 
-from model.video import VideoPredictor
+from model.video.predictor import VideoPredictor
 from pipelines.cli import app
 from tests.architecture import LAYERS, ROOT, tracked_files
 from tests.model.video.support import networks_of

@@ -19,9 +19,10 @@ import torch
 from PIL import Image
 
 import gwm
-from tasks import errors
-from tasks.footage import discover, iterate_frames
+from tasks.base import errors
 from tasks.footage.arrays import MemoryFootage
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
 from tests.tasks.segmentation.runs.test_segment import write_frames
 
 RANDOM = np.random.default_rng(0)

@@ -16,7 +16,7 @@ FRAMES, TRUTH = animal_at([(40 + 50 * step, 70) for step in range(4)])
 @pytest.mark.slow
 def test_predictions_lie_on_the_object_and_equal_the_files(tmp_path, monkeypatch):
     predictor = pickle.loads(pickle.dumps(gwm.Predictor.from_pretrained("quick")))
-    monkeypatch.setattr("tasks.prediction.PredictorSpec.load", None)  # loading again would fail
+    monkeypatch.setattr("tasks.prediction.spec.PredictorSpec.load", None)  # loading again would fail
     monkeypatch.chdir(tmp_path)
     buffer = np.empty_like(FRAMES[0])
     reused = (np.copyto(buffer, frame) or buffer for frame in FRAMES)  # as cv2.VideoCapture.read can

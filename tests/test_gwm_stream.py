@@ -15,10 +15,10 @@ from typer.testing import CliRunner
 import gwm
 from model.video import presets
 from pipelines.cli import app
-from tasks.prediction import PredictorSpec
-from tasks.registry import resolve_model
-from tasks.settings import Settings
-from tasks.weights import MOTION_MODEL
+from tasks.base.settings import Settings
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry.registry import resolve_model
+from tasks.weights.bundled import MOTION_MODEL
 
 _NOISE = cv2.GaussianBlur(np.random.default_rng(0).uniform(0, 255, (64, 400, 3)), (0, 0), 2)
 GROUND = (110 + 4 * (_NOISE - 128)).clip(0, 255).astype(np.uint8)
@@ -63,7 +63,7 @@ def test_a_stream_finds_the_object_without_delay(predictor: gwm.Predictor) -> No
 def test_a_file_gets_the_masks_of_the_stream_across_chunks(
     predictor: gwm.Predictor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 12)
+    monkeypatch.setattr("tasks.prediction.clips.MAX_CHUNK_FRAMES", 12)
     frames = FRAMES.copy()
     frames[11:13] = frames[0]  # hidden at the first boundary; it rests at the second
     stream = predictor.stream(10, min_size=0)

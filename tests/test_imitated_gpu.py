@@ -16,16 +16,17 @@ def check(folder: Path) -> None:
     """Runs in a process of its own, because the imitated GPU patches torch."""
     from tests.imitated_gpu import DEVICE, OnDevice, waits  # isort: skip
 
-    from pipelines.runtime import EXPERIMENTS
-    from tasks.compute import _devices
-    from tasks.dataset import open_dataset
-    from tasks.distillation import label_datasets
-    from tasks.experiment import load_experiment
-    from tasks.ingest_options import RecipeRequest
-    from tasks.prediction import PredictorSpec, memory_clip, predict_clip
-    from tasks.promotion import judge_training
-    from tasks.settings import Settings
-    from tasks.training import train
+    from pipelines.runtime.environment import EXPERIMENTS
+    from tasks.base.options import RecipeRequest
+    from tasks.base.settings import Settings
+    from tasks.compute import devices
+    from tasks.dataset.catalog import open_dataset
+    from tasks.experiment.config import load_experiment
+    from tasks.labelling.cache import label_datasets
+    from tasks.prediction.clips import memory_clip, predict_clip
+    from tasks.prediction.spec import PredictorSpec
+    from tasks.promotion.verdict import judge_training
+    from tasks.training.driver.train import train
     from tests.model.video.staged_clips import CLIPS
     from tests.tasks.ingest.test_excerpts import ingest
     from tests.tasks.segmentation.runs.test_without_model import MOVING, scene, write
@@ -47,12 +48,12 @@ def check(folder: Path) -> None:
     pin = open_dataset(str(folder / "dataset")).pin
     settings = Settings(home=folder / "home", device="auto", ingest_actors=0, train_workers=0)
     experiment = load_experiment("gwm", EXPERIMENTS, ["optimisation.num_steps=2", "optimisation.global_batch_size=2"])
-    _devices.usable = lambda device: str(DEVICE)
+    devices.usable = lambda device: str(DEVICE)
     with OnDevice():
         label_datasets(experiment, [pin], settings)
         waits.clear()
         result = train(experiment, pin.uri, pin.version, settings)
-        assert any("loop/_step.py" in place for place in waits)  # the steps ran on the GPU
+        assert any("loop/step.py" in place for place in waits)  # the steps ran on the GPU
         assert judge_training(result, settings).evidence.clips
         detector = load_experiment("detector", EXPERIMENTS, ["optimisation.num_steps=2", "method.crop_px=64"])
         assert judge_training(train(detector, pin.uri, pin.version, settings), settings).evidence.clips

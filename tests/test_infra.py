@@ -20,9 +20,9 @@ from jsonschema.validators import validator_for
 from referencing import Registry
 from referencing.jsonschema import DRAFT202012
 
-from tasks.footage.rendering import render_footage
-from tasks.release import RELEASE
-from tasks.settings import Settings
+from tasks.base.release import RELEASE
+from tasks.base.settings import Settings
+from tasks.synthetic.footage import render_footage
 from tests import postgres
 from tests.architecture import ROOT
 from tests.containers import Containers, Started, can_isolate

@@ -8,8 +8,8 @@ import shlex
 
 import pytest
 
-from tasks.release import RELEASE
-from tasks.settings import Settings
+from tasks.base.release import RELEASE
+from tasks.base.settings import Settings
 from tests.architecture import ROOT
 from tests.kubernetes import HEAD, KUSTOMIZE, NO_KUSTOMIZE, SECRETS, manifests, of_kind, pods, volumes
 from tests.test_infra import COMPOSE, complaints, needs_namespaces

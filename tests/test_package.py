@@ -16,12 +16,15 @@ import pytest
 
 import gwm
 from gwm.clashes import overwritten, require_own_packages
-from pipelines.runtime import load_settings, password_file, servers
+from pipelines.runtime import servers
+from pipelines.runtime.environment import load_settings
+from pipelines.runtime.password import password_file
+from tasks.base.release import VERSION
 from tasks.compute.cluster import WORKER_START
-from tasks.decoding._server_handle import _bare_environment
-from tasks.footage.rendering import random_scene, render_footage
-from tasks.registry import resolve_model
-from tasks.release import VERSION
+from tasks.decoding.server_handle import _bare_environment
+from tasks.registry.registry import resolve_model
+from tasks.synthetic.footage import render_footage
+from tasks.synthetic.random_scenes import random_scene
 from tasks.visualisation.video import VideoWriter
 from tests.pipelines.test_servers import free_port, insist, is_running
 from tests.startup import python_path
@@ -124,7 +127,7 @@ def test_processes_that_start_in_a_folder_with_other_packages_find_ours(
 import pkgutil, sys
 pkgutil.resolve_name({WORKER_START!r})()
 sys.path.insert(0, {str(tmp_path)!r})
-import model.errors, tasks.errors
+import model.errors, tasks.base.errors
 """
     finished = run([sys.executable, "-P", "-c", worker], ROOT, tmp_path)
     assert finished.returncode == 0, finished.stderr

@@ -16,12 +16,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from pipelines.runtime import PROJECT_ROOT, servers
-from tasks.decoding import _server
-from tasks.decoding._channel import Channel, SharedBlock
-from tasks.errors import StorageError
-from tasks.settings import Settings
-from tasks.storage import fsspec_view, location, require_atomic_create
+from pipelines.runtime import servers
+from pipelines.runtime.environment import PROJECT_ROOT
+from tasks.base.errors import StorageError
+from tasks.base.settings import Settings
+from tasks.decoding import server as server_module
+from tasks.decoding.channel import Channel, SharedBlock
+from tasks.storage.checks import require_atomic_create
+from tasks.storage.filesystems import fsspec_view
+from tasks.storage.location import location
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 
@@ -66,9 +69,9 @@ def test_the_socket_of_a_decoder_stays_open_until_its_receipt_is_confirmed() -> 
     ours, theirs = socket.socketpair()
     with ThreadPoolExecutor(1) as pool, ours, theirs, socket.socket(socket.AF_UNIX) as end:
         caller = Channel(ours)
-        children = Mock(take=lambda _: _server._Spare(1, end))
+        children = Mock(take=lambda _: server_module._Spare(1, end))
         caller.send({"do": "start"})
-        answering = pool.submit(_server._answer, Channel(theirs), children)
+        answering = pool.submit(server_module._answer, Channel(theirs), children)
         os.close(caller.receive(60)[1])
         wait([answering], 0.1)
         assert end.fileno() >= 0
@@ -90,7 +93,7 @@ NO_LINKS = "#include <errno.h>\nint link() { errno = EPERM; return -1; }\nint li
 COMMITS = """
 import sys, pyarrow as pa
 from concurrent.futures import ThreadPoolExecutor
-from tasks.dataset._tables import merge_rows, open_table
+from tasks.dataset.tables import merge_rows, open_table
 def add(n):
     merge_rows(sys.argv[1], pa.table({"n": [n]}), "old.n = new.n", lambda merge: merge.when_not_matched_insert_all())
 list(ThreadPoolExecutor(4).map(add, range(6)))
@@ -121,7 +124,7 @@ from ray._raylet import AuthenticationMode, get_authentication_mode
 assert get_authentication_mode() == AuthenticationMode.DISABLED
 from pipelines.runtime import prepare_ray_driver
 from tasks.compute.cluster import ray_session
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 prepare_ray_driver(settings := Settings(ray_cpus=1))
 with ray_session(settings):
     print(len(ray.nodes()), get_authentication_mode() == AuthenticationMode.TOKEN)

@@ -14,9 +14,9 @@ from typer.testing import CliRunner
 
 import gwm
 from pipelines.cli import app
-from tasks.credentials import conceal
-from tasks.segmentation.results._finished import cache_key
-from tasks.segmentation.results._relink import footage_of
+from tasks.base.credentials import conceal
+from tasks.segmentation.results.finished import cache_key
+from tasks.segmentation.results.relink import footage_of
 from tests.tasks.support.local_server import local_server
 
 SECRET = "hush-6f1d2c"
@@ -41,7 +41,7 @@ def test_results_have_no_secret_and_a_copy_replaces_it(
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert tmp_path / "out/a/masks/00000.png" in files
     assert [path for path in files if SECRET.encode() in path.read_bytes() + bytes(path)] == []
-    monkeypatch.setattr("tasks.credentials._secrets", {})  # as in a later command
+    monkeypatch.setattr("tasks.base.credentials._secrets", {})  # as in a later command
     assert footage_of(tmp_path / "out/a").uri == str(tmp_path / "original.png")
     (tmp_path / "original.png").unlink()
     with pytest.raises(gwm.FootageError, match="set GWM_SECRET_URIS"):

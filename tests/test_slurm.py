@@ -10,7 +10,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tasks.footage.rendering import render_footage
+from tasks.synthetic.footage import render_footage
 from tests.architecture import ROOT
 from tests.containers import Containers
 from tests.tasks.support.training_data import write_dataset

@@ -15,19 +15,20 @@ import pytest
 from PIL import Image
 
 import gwm
-from pipelines.review import review_page
-from pipelines.runtime import EXPERIMENTS
-from pipelines.watch import watch_page
-from tasks.dataset import open_dataset
-from tasks.distillation import label_datasets
-from tasks.experiment import load_experiment
-from tasks.promotion import roll_back
-from tasks.promotion._internal import review_after_upgrade
-from tasks.registry import find_version, is_no_model
-from tasks.release import VERSION
-from tasks.settings import Settings
-from tasks.training import train
-from tasks.watch import Watcher, WatchOptions
+from pipelines.review.server import review_page
+from pipelines.runtime.environment import EXPERIMENTS
+from pipelines.watch.app import watch_page
+from tasks.base.release import VERSION
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
+from tasks.experiment.config import load_experiment
+from tasks.labelling.cache import label_datasets
+from tasks.promotion.champion import review_after_upgrade
+from tasks.promotion.ledger import roll_back
+from tasks.registry.versions import find_version, is_no_model
+from tasks.training.driver.train import train
+from tasks.watch.options import WatchOptions
+from tasks.watch.watcher import Watcher
 from tests.releases import unpack
 from tests.resources.make_release import DEFAULT, DEFAULT_HALF, REGIONS, request_json
 from tests.tasks.promotion.test_decide import gains
@@ -130,7 +131,7 @@ def test_a_gwm_champion_predicts_as_it_did_and_segments(then: Path, settings: Se
 @pytest.mark.parametrize(("release", "gain"), [("0.5.0", -0.1), ("0.6.0", 0.0)])
 def test_a_gwm_champion_stays_only_if_it_is_no_loss_in_the_new_pipeline(then, settings, gain, monkeypatch) -> None:
     monkeypatch.setattr(
-        "tasks.promotion._champion._compare", lambda *_: gains(gain, gain, purpose="upgrade", champion_is_teacher=True)
+        "tasks.promotion.champion._compare", lambda *_: gains(gain, gain, purpose="upgrade", champion_is_teacher=True)
     )
     head = find_version("models:/gwm@champion", settings).reference
     review = partial(review_after_upgrade, "gwm", head, [], settings, nullcontext)

@@ -16,24 +16,29 @@ import pytest
 from PIL import Image
 
 import gwm
-from pipelines.runtime import EXPERIMENTS
-from tasks.dataset import SCHEMA_VERSION, list_versions, open_dataset, present_videos
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.errors import ConfigError, NewerReleaseError
+from tasks.base.release import RELEASE, VERSION
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import list_versions, open_dataset, present_videos
 from tasks.dataset.describe import describe_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
-from tasks.dataset.pseudo_labels import read_pseudo_labels, sample_windows
+from tasks.dataset.pseudo_labels import read_pseudo_labels
 from tasks.dataset.rejections import read_rejected
-from tasks.errors import ConfigError, NewerReleaseError
-from tasks.evaluation import describe_model
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.windows import sample_windows
 from tasks.evaluation.comparison import read_scores
-from tasks.experiment import load_experiment
-from tasks.inspection import trace
-from tasks.promotion import read_decisions
-from tasks.registry import find_alias, load_model, resolve_model
-from tasks.release import RELEASE, VERSION
+from tasks.evaluation.evaluate import describe_model
+from tasks.experiment.config import load_experiment
+from tasks.inspection.trace import trace
+from tasks.promotion.ledger import read_decisions
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
+from tasks.registry.versions import find_alias
 from tasks.segmentation.provenance import read_chunk
-from tasks.settings import Settings
-from tasks.training import TrainingResult, config_as_started, train
-from tasks.training.data import TrainingLoader
+from tasks.training.data.loader import TrainingLoader
+from tasks.training.driver.train import TrainingResult, train
+from tasks.training.state.run_folder import config_as_started
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 

@@ -23,14 +23,14 @@ from benchmarks.promotion.damage import FAULTS
 from benchmarks.promotion.models import TEACHER, ClipIds, clip_name, prepare, segment
 from benchmarks.scoreboard.clips import Clip, find_clips
 from benchmarks.scoreboard.scores import score
-from model.masks import resize_area, resize_nearest
-from tasks.promotion import Evidence, GateRule, MeasuredClip
-from tasks.promotion._compare import Comparison, excerpt_limit
-from tasks.promotion._decide import is_better, is_no_worse, outcome_of
-from tasks.promotion._excerpts import Excerpt, Segmented, camera_name, choose_excerpts
-from tasks.promotion._scoring import scoring_of
-from tasks.settings import Settings
-from tasks.training import teacher_key
+from model.masks.resize import resize_area, resize_nearest
+from tasks.base.settings import Settings
+from tasks.promotion.compare import Comparison, excerpt_limit
+from tasks.promotion.decide import is_better, is_no_worse, outcome_of
+from tasks.promotion.evidence import Evidence, GateRule, MeasuredClip
+from tasks.promotion.excerpts import Excerpt, Segmented, camera_name, choose_excerpts
+from tasks.promotion.scoring import scoring_of
+from tasks.training.data.teachers import teacher_key
 from tests.shared import SHARED
 
 _DAMAGED = (TEACHER, "detector")

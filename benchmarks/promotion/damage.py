@@ -7,7 +7,9 @@ from collections.abc import Callable, Sequence
 import cv2
 import numpy as np
 
-from model.masks import Ids, object_extents, regions_in
+from model.masks.ids import object_extents
+from model.masks.regions import regions_in
+from model.masks.shapes import Ids
 
 _OTHER_IDS = 2000
 

@@ -11,19 +11,23 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.scoreboard.clips import Clip
-from model.masks import Ids
-from pipelines._resolve import resolve
+from model.masks.shapes import Ids
 from pipelines.request import TrainingRequest
+from pipelines.resolve import resolve
+from tasks.base.options import RecipeRequest
+from tasks.base.settings import Settings
 from tasks.dataset.windows import Window
-from tasks.distillation import label_datasets
-from tasks.distillation._labelling import predict_window
-from tasks.ingest import make_recipe, prepare_ingest, run_ingest
-from tasks.ingest_options import RecipeRequest
-from tasks.prediction import PredictorSpec, sharing_measurements
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.training import TrainingRun, teacher_key, train_stages
-from tasks.training._internal import teacher_ids
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.labelling.cache import label_datasets
+from tasks.labelling.pseudo_labels import predict_window
+from tasks.prediction.measurements import sharing_measurements
+from tasks.prediction.spec import PredictorSpec
+from tasks.storage.location import location
+from tasks.training.data.teachers import teacher_key
+from tasks.training.detector.labels import teacher_ids
+from tasks.training.driver.run import TrainingRun
+from tasks.training.driver.train import train_stages
 
 TEACHER = "default"
 TRAININGS = {

@@ -26,8 +26,8 @@ from benchmarks.scoreboard.clips import SETS, SOURCES, Clip, absent_clips, find_
 from benchmarks.scoreboard.measure import Row, measure
 from benchmarks.scoreboard.product import Product
 from model.memory import reuse_frame_memory
-from tasks.errors import GwmError
-from tasks.settings import Settings
+from tasks.base.errors import GwmError
+from tasks.base.settings import Settings
 from tests.shared import SHARED
 
 _PAGE = ROOT / "docs/results.md"

@@ -14,16 +14,16 @@ PREDICTOR = (
     "gwm/__init__.py",
     "model",
     "tasks/decoding",
-    "tasks/experiment.py",
+    "tasks/experiment/config.py",
     "tasks/footage",
-    "tasks/object_options.py",
+    "tasks/base/object_options.py",
     "tasks/prediction",
     "tasks/segmentation",
-    "tasks/registry/_model_files.py",
+    "tasks/registry/model_files.py",
     "tasks/weights",
 )
 """The code and the bundled weights between a file and its masks."""
-UNRELATED = ("model/metrics", "tasks/footage/rendering", "tasks/segmentation/dataset.py")
+UNRELATED = ("model/metrics", "tasks/synthetic", "tasks/segmentation/dataset.py")
 _LIBRARIES = ("torch", "torchvision", "timm", "numpy", "numba", "scipy", "opencv-python-headless", "av")
 _SUFFIXES = (".py", ".safetensors", ".json")
 

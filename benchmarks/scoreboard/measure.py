@@ -29,7 +29,7 @@ _SCORING = (
         f"benchmarks/scoreboard/{name}.py"
         for name in ("alterations", "clips", "external", "measure", "peers", "scores")
     ),
-    *("model/metrics", "tasks/evaluation/_davis17.py", "tasks/evaluation/_mot.py"),
+    *("model/metrics", "tasks/evaluation/davis17.py", "tasks/evaluation/mot.py"),
 )
 
 

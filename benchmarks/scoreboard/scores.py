@@ -15,8 +15,8 @@ from trackeval.metrics import HOTA, Identity
 from benchmarks.scoreboard.clips import SETS_WITH_BOXES, SETS_WITH_TRACKS, SETS_WITHOUT_OBJECTS, Clip
 from model.metrics.tracking import renumbered
 from model.metrics.video import boundary_accuracy, counted_scores
-from tasks.evaluation._davis17 import score_objects
-from tasks.evaluation._mot import frame_overlaps, parse_boxes
+from tasks.evaluation.davis17 import score_objects
+from tasks.evaluation.mot import frame_overlaps, parse_boxes
 
 LabelMaps = Sequence[NDArray[np.integer]]
 Mask = NDArray[np.bool_]

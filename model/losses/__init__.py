@@ -1,3 +1,1 @@
 """The losses of the methods."""
-
-__all__ = []

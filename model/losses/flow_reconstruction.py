@@ -22,8 +22,8 @@ from dataclasses import dataclass
 from jaxtyping import Float
 from torch import Tensor
 
-from model.losses._blended_energy import blended_energy
-from model.losses._folding import fold_products, folded_powers
+from model.losses.blended_energy import blended_energy
+from model.losses.folding import fold_products, folded_powers
 from model.losses.motion_models import (
     MotionModelName,
     gram_matrices,

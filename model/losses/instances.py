@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cv2
 import numpy as np
 import torch
 from jaxtyping import Bool, Float, UInt8
@@ -62,3 +63,10 @@ def instance_loss(found: Instances, targets: Float[Tensor, "7 h w"]) -> LossTerm
     }
     total = sum(w * part for w, part in zip((_CENTRES, _BOXES, _QUALITY), parts.values(), strict=True))
     return LossTerms(total=torch.as_tensor(total), parts={name: part.detach() for name, part in parts.items()})
+
+
+def cell_ids(ids: UInt8[np.ndarray, "H W"]) -> UInt8[np.ndarray, "h w"]:
+    """Return the id at the centre of each cell, or else any id in it, so that a tiny object has a cell."""
+    centres = ids[CELL_PX // 2 :: CELL_PX, CELL_PX // 2 :: CELL_PX]
+    anywhere = cv2.dilate(ids, np.ones((CELL_PX, CELL_PX), np.uint8), anchor=(0, 0))[::CELL_PX, ::CELL_PX]
+    return np.where(centres > 0, centres, anywhere)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 from jaxtyping import Float
 
-from model.masks import Region
+from model.masks.regions import Region
 
 Box = Float[np.ndarray, " 4"]
 Boxes = Float[np.ndarray, "_ 4"]

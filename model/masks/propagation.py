@@ -9,8 +9,8 @@ import cv2
 import numpy as np
 from jaxtyping import Float
 
-from model.masks._roi import padded_roi
-from model.masks._shapes import Array, Ids, Image, Mask
+from model.masks.roi import padded_roi
+from model.masks.shapes import Array, Ids, Image, Mask
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import warp_mask
 

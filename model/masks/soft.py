@@ -10,7 +10,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks._roi import Roi
+from model.masks.roi import Roi
 
 WHOLE_FRAME = torch.tensor([0.0, 0.0, 1.0, 1.0])
 

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from model.methods._detector import Detector as _Detector
-from model.methods._detector import DetectorConfig as _DetectorConfig
 from model.methods.amd import Amd, AmdConfig
 from model.methods.amd_dino import AmdDino, AmdDinoConfig
 from model.methods.base import Method, MethodConfig
+from model.methods.detector import Detector as _Detector
+from model.methods.detector import DetectorConfig as _DetectorConfig
 from model.methods.first_student import FirstStudent, FirstStudentConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.gwm_cue import GwmCue, GwmCueConfig
 from model.methods.imas import Imas, ImasConfig
 from model.methods.imas_dino import ImasDino, ImasDinoConfig
 from model.methods.motion import Motion, MotionConfig
-from model.methods.realtime import RealtimeConfig, RealtimeModel, StudentConfig
-from model.methods.things import ObjectnessHead, Things, ThingsConfig
+from model.methods.realtime import RealtimeConfig, RealtimeModel
+from model.methods.things import Things, ThingsConfig
 
 METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "gwm": (GwmConfig, Gwm),
@@ -37,18 +37,3 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
 def build_method(config: MethodConfig) -> Method:
     """Build the method that ``config`` describes, with random weights."""
     return METHODS[config.name][1](config)
-
-
-__all__ = [
-    "METHODS",
-    "FirstStudent",
-    "GwmCueConfig",
-    "Method",
-    "MethodConfig",
-    "ObjectnessHead",
-    "RealtimeConfig",
-    "RealtimeModel",
-    "StudentConfig",
-    "Things",
-    "build_method",
-]

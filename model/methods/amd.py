@@ -17,8 +17,8 @@ from torch.nn import functional as F
 
 from model.errors import InputError
 from model.losses.photometric import PhotometricForm, photometric_loss, ssim_distance
-from model.methods._frame_pairs import FramePairConfig, crop_pairs, random_windows, stack_frames
 from model.methods.base import Method
+from model.methods.frame_pairs import FramePairConfig, crop_pairs, random_windows, stack_frames
 from model.networks.segment_flow import SegmentFlow
 from model.optical_flow.warp import other_frames, warp
 from model.types import FramePair, LossTerms, PairPart, Segmentation

@@ -21,7 +21,7 @@ from typing import ClassVar, Literal, Protocol, runtime_checkable
 from jaxtyping import Float, Num
 from torch import Tensor, nn
 
-from model.methods._training_views import TrainingViews
+from model.methods.training_views import TrainingViews
 from model.networks.dino_segmenter import FrozenTokens
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
@@ -154,7 +154,8 @@ class Method(nn.Module, ABC):
         super().__init__()
         self.num_segments = config.num_segments
         self.frozen_tokens = config.frozen_tokens
-        self._views: TrainingViews | None = None  # of a model that applies only to footage like its training footage
+        # Of a model that applies only to footage like its training footage. Stored weights have this name.
+        self._views: TrainingViews | None = None
 
     @abstractmethod
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:

@@ -14,7 +14,7 @@ from torch.nn import functional as F
 
 from model.clustering import k_means
 from model.errors import InputError
-from model.foreground import border_strip
+from model.foreground.evidence import border_strip
 from model.foreground.features import FeatureSource
 from model.foreground.merging import AFFINITY_FLOOR
 from model.types import Segmentation

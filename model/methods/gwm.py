@@ -16,13 +16,7 @@ from torch import Tensor, nn
 
 from model.errors import InputError, WeightsError
 from model.images import IMAGENET_MEAN, IMAGENET_STD, resize_flow, resize_image
-from model.losses.flow_reconstruction import (
-    FoldedFlow,
-    blended_loss,
-    fold_flow,
-    mixture_loss,
-    unexplained_motion,
-)
+from model.losses.flow_reconstruction import FoldedFlow, blended_loss, fold_flow, mixture_loss, unexplained_motion
 from model.losses.motion_models import MotionModelName
 from model.methods.base import FetchBackbone, Method, MethodConfig
 from model.networks.dino_segmenter import DinoConfig, DinoSegmenter, FrozenTokens, mask_size

@@ -14,10 +14,10 @@ from jaxtyping import Num
 from torch import Tensor
 
 from model.errors import InputError
-from model.methods._anchored_linear import AnchoredLinear
-from model.methods._training_views import TrainingViews
+from model.methods.anchored_linear import AnchoredLinear
 from model.methods.base import PredictorKind
 from model.methods.gwm import Gwm, GwmConfig
+from model.methods.training_views import TrainingViews
 from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens
 from model.types import LossTerms, Segmentation
 

@@ -17,8 +17,8 @@ from torch.nn import functional as F
 
 from model.images import resize_flow
 from model.losses.residual_flow import compactness_loss, entropy_loss, explain_flow, flow_error
-from model.methods._frame_pairs import FramePairConfig, crop_pairs, random_windows, stack_frames, vary_colours
 from model.methods.base import FetchBackbone, Method
+from model.methods.frame_pairs import FramePairConfig, crop_pairs, random_windows, stack_frames, vary_colours
 from model.networks.segment_flow import LearnedMotion
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 

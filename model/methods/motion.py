@@ -17,7 +17,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.foreground import global_motion
+from model.foreground.saliency import global_motion
 from model.images import resize_flow, similar_size
 from model.losses.soft_iou import soft_iou
 from model.methods.base import Method, MethodConfig, PredictorKind

@@ -76,7 +76,7 @@ class InferenceOnly(Method):
 class RealtimeModel(InferenceOnly):
     """Stores a ``ForegroundNetwork`` as a model, with an ``InstanceNetwork`` if it was trained on crowds.
 
-    The network's input depends on its own output for earlier frames, so ``model.video.Stream`` runs it.
+    The network's input depends on its own output for earlier frames, so ``model.video.stream.Stream`` runs it.
     """
 
     def __init__(self, config: RealtimeConfig) -> None:

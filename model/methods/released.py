@@ -15,7 +15,7 @@ from torch import Tensor
 
 from model.errors import WeightsError
 from model.networks.backbones import DINO_HEADS
-from model.networks.dino_vit import HEAD_CHANNELS
+from model.networks.frozen_vit import HEAD_CHANNELS
 from model.networks.released_names import FLOW_NETWORK, HEAD_PREFIX, convert_released_head, convert_released_segmenter
 
 State = Mapping[str, Tensor]

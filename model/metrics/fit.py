@@ -8,7 +8,7 @@ from jaxtyping import Bool
 from torch import Tensor
 
 from model.images import similar_size
-from model.masks import Image
+from model.masks.shapes import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask
 
 _EDGE_SIZE = (256, 448)

@@ -17,7 +17,7 @@ import torch
 from jaxtyping import Bool, Float
 from torch import Tensor
 
-from model.masks import Image
+from model.masks.shapes import Image
 from model.metrics.coherence import feature_coherence
 from model.metrics.fit import edge_contrast
 

@@ -15,7 +15,8 @@ from timm.models.swin_transformer import SwinTransformer, SwinTransformerBlock
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.networks.dino_vit import HEAD_CHANNELS, STRIDE, DinoKeys
+from model.networks.dino_vit import STRIDE, DinoKeys
+from model.networks.frozen_vit import HEAD_CHANNELS
 from model.networks.maskformer import Backbone, MaskFormerConfig
 from model.weights import fit_state_dict
 

@@ -29,7 +29,7 @@ class DetectorNetwork(ForegroundNetwork):
     """``ForegroundNetwork`` with a second decoder that predicts centres and boxes, as CenterNet does.
 
     The decoder sees the whole frame at one scale, so its cost does not depend on the number of objects.
-    ``tasks/recipes/detector_network.py`` trains both.
+    ``recipes/detector_network.py`` trains both.
     """
 
     def __init__(self, width: int = 1) -> None:

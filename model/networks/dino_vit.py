@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
-from model.networks.frozen_vit import HEAD_CHANNELS as HEAD_CHANNELS
+from model.networks.frozen_vit import HEAD_CHANNELS
 from model.weights import fit_state_dict
 
 STRIDE = 4  # released extractor; patches are 8x8

@@ -30,7 +30,7 @@ class Instances(NamedTuple):
 class InstanceNetwork(nn.Module):
     """A small U-Net. It sees only foreground pixels, so it depends neither on the scene nor on the source of the mask.
 
-    ``tasks/recipes/instance_network.py`` trains it. One that is ``for_cameras`` is fine-tuned on a user's footage: it
+    ``recipes/instance_network.py`` trains it. One that is ``for_cameras`` is fine-tuned on a user's footage: it
     sees the objects enlarged by ``zoom``, and where they stand, from which it learns how large they are there.
     """
 
@@ -62,7 +62,7 @@ class InstanceNetwork(nn.Module):
         cells = self.head(x)[0].float()
         return Instances(2 * cells[0] - 1, cells[1], _BOX_UNIT_PX * (cells[2:] / 1.5).clamp(max=4).exp())
 
-    def _with_mirror(self, atlas: UInt8[Tensor, "H W 4"], extents: Float[Tensor, "h w c"]) -> Instances:
+    def with_mirror(self, atlas: UInt8[Tensor, "H W 4"], extents: Float[Tensor, "h w c"]) -> Instances:
         """Return the mean of the outputs for an atlas and for its mirror image (test-time augmentation)."""
         own = self(atlas, extents)
         planes = [2, 3, 0, 1, *range(4, extents.shape[2])]  # the extents to the left and to the right change places

@@ -20,7 +20,7 @@ _WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means
 class MaskRefiner(SmallUNet):
     """Sees an image, a coarse mask, and colour models fitted to that mask.
 
-    It is trained on synthetic images with exact masks (``tasks/recipes/mask_refiner.py``), from which it learns to
+    It is trained on synthetic images with exact masks (``recipes/mask_refiner.py``), from which it learns to
     complete thin parts and to remove shadows and background between limbs.
     """
 

@@ -18,7 +18,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.networks._maskformer_head import NUM_GROUPS, MaskBranch, PixelDecoder, QueryDecoder
+from model.networks.maskformer_head import NUM_GROUPS, MaskBranch, PixelDecoder, QueryDecoder
 
 BackboneName = Literal["dino-vit-b8", "dino-vit-s8", "dinov2-vit-b14", "dinov2-vit-s14", "swin-tiny", "resnet50"]
 
@@ -57,7 +57,7 @@ class MaskFormerConfig:
     freeze_batch_norm: bool = True
     """Freeze a ResNet's batch norms during training (detectron2's default); set false to train from scratch."""
     mask_branch: MaskBranch = "released"
-    """How mask features are upsampled to the image's resolution; see ``_maskformer_head.py``."""
+    """How mask features are upsampled to the image's resolution; see ``maskformer_head.py``."""
     width_divisor: int = 1
     """Divides the backbone's widths and heads; more than 1 makes tiny networks that no published weights fit."""
     channels: int = 256

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from model.errors import WeightsError
-from model.optical_flow import convert_arflow_checkpoint
+from model.optical_flow.pwc_checkpoints import convert_arflow_checkpoint
 
 HEAD_PREFIX = "sem_seg_head."
 

@@ -21,7 +21,14 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.optical_flow import MOTION_CHANNELS, OUTPUT_STRIDE, PwcLiteMatcher, convolution, enlarge_flow, start_flow
+from model.optical_flow.pwc_networks import (
+    MOTION_CHANNELS,
+    OUTPUT_STRIDE,
+    PwcLiteMatcher,
+    convolution,
+    enlarge_flow,
+    start_flow,
+)
 from model.optical_flow.warp import other_frames
 from model.segments import blend, segment_averages
 

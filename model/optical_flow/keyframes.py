@@ -17,8 +17,8 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from model.masks import scaled_size
-from model.optical_flow._estimator import OpticalFlowEstimator
+from model.masks.resize import scaled_size
+from model.optical_flow.estimator import OpticalFlowEstimator
 
 # what RAFT needs
 _MIN_SIDE_PX = 128

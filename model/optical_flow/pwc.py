@@ -18,8 +18,8 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.optical_flow._pwc_checkpoints import convert_arflow_checkpoint, convert_pwc_checkpoint
-from model.optical_flow._pwc_networks import OUTPUT_STRIDE, PYRAMID_STRIDE, PwcLite, PwcNet, enlarge_flow
+from model.optical_flow.pwc_checkpoints import convert_arflow_checkpoint, convert_pwc_checkpoint
+from model.optical_flow.pwc_networks import OUTPUT_STRIDE, PYRAMID_STRIDE, PwcLite, PwcNet, enlarge_flow
 from model.weights import fit_state_dict, load_state_dict, sha256_of
 
 ARFLOW_SIZE = (384, 640)

@@ -1,6 +1,6 @@
 """RAFT optical flow on torchvision's architecture, with torchvision's or the authors' weights.
 
-Both encoders run once per frame instead of once per pair; ``_raft_network.py`` lists what else is cached. In float32
+Both encoders run once per frame instead of once per pair; ``raft_network.py`` lists what else is cached. In float32
 the flow equals torchvision's within 1e-4 px. ``bf16=True`` gives slightly different flow, so it has its own name.
 """
 
@@ -20,7 +20,7 @@ from torch import Tensor
 from torchvision.models.optical_flow import raft_large, raft_small
 
 from model.errors import InputError
-from model.optical_flow._raft_network import FACTOR, Context, RaftNetwork, volume_bytes
+from model.optical_flow.raft_network import FACTOR, Context, RaftNetwork, volume_bytes
 from model.weights import fit_state_dict, load_state_dict, sha256_of
 
 VARIANTS = {"raft-large": raft_large, "raft-small": raft_small}

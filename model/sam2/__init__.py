@@ -11,24 +11,3 @@ It differs from the authors' video predictor in three ways, whose effect on the 
   other three masks if that output is unstable (``dynamic_multimask_via_stability``).
 - Small holes in predicted masks are not filled (``fill_hole_area``).
 """
-
-from model.sam2._decoder import Outlines, Point
-from model.sam2._discovery import ObjectDiscovery, Proposals
-from model.sam2._embedding import Embedding, Track
-from model.sam2._encoder import Features
-from model.sam2._memory import Memory
-from model.sam2._network import Sam2
-from model.sam2._tracking import KeyframeTracker
-
-__all__ = [
-    "Embedding",
-    "Features",
-    "KeyframeTracker",
-    "Memory",
-    "ObjectDiscovery",
-    "Outlines",
-    "Point",
-    "Proposals",
-    "Sam2",
-    "Track",
-]

@@ -9,54 +9,39 @@ MLflow::
 """
 
 from model.video import pipelines, presets
-from model.video._cache import MeasurementCache
-from model.video._change import changes_in
-from model.video._chunk import ChunkResult, Networks, Observer, OnBatch, Pipeline, Reference
-from model.video._config import PredictorConfig
-from model.video._flow import FlowConfig, FrameBatch
-from model.video._predictor import FRAME_RATE, FramePrediction, MissingFramesError, VideoPredictor
-from model.video._spool import FrameSpool, ProbabilitySpool
-from model.video.cues._proposals import Proposals
+from model.video.cache import MeasurementCache
+from model.video.chunk import ChunkResult, Networks, Observer, Pipeline
+from model.video.config import PredictorConfig
+from model.video.cues.proposals import Proposals
+from model.video.flow import FlowConfig
+from model.video.predictor import FramePrediction, VideoPredictor
 from model.video.realtime import Realtime
 from model.video.refinement import CrfRefinement, LearnedRefinement
-from model.video.stream import Stream, StreamConfig, StreamFrame
-from model.video.tracking._tracker import Tracker, TrackerConfig
-from model.video.tracking.appearance import InstanceEmbedding
-from model.video.tracking.identities import ChunkTracks, RemovedTracks, TrackFilter
+from model.video.spool import ProbabilitySpool
+from model.video.stream import StreamConfig
+from model.video.tracking.identities import TrackFilter
 from model.video.tracking.sam2 import Sam2Tracking
+from model.video.tracking.tracker import TrackerConfig
 
 __all__ = [
-    "FRAME_RATE",
     "ChunkResult",
-    "ChunkTracks",
     "CrfRefinement",
     "FlowConfig",
-    "FrameBatch",
     "FramePrediction",
-    "FrameSpool",
-    "InstanceEmbedding",
     "LearnedRefinement",
     "MeasurementCache",
-    "MissingFramesError",
     "Networks",
     "Observer",
-    "OnBatch",
     "Pipeline",
     "PredictorConfig",
     "ProbabilitySpool",
     "Proposals",
     "Realtime",
-    "Reference",
-    "RemovedTracks",
     "Sam2Tracking",
-    "Stream",
     "StreamConfig",
-    "StreamFrame",
     "TrackFilter",
-    "Tracker",
     "TrackerConfig",
     "VideoPredictor",
-    "changes_in",
     "pipelines",
     "presets",
 ]

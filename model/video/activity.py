@@ -13,7 +13,7 @@ import cv2
 import numpy as np
 from jaxtyping import Float, UInt8
 
-from model.masks import Image
+from model.masks.shapes import Image
 from model.video.registration import register
 
 GRID = (18, 32)

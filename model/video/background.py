@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from model.masks import Image
+from model.masks.shapes import Image
 
 IDENTITY = np.eye(2, 3)
 """The affine transform of a camera that has not moved."""
@@ -18,7 +18,7 @@ VISIBLE_CHANGE = 32
 
 _NUM_SAMPLES = 24
 _SPREAD_QUANTILE = 0.8
-_EVEN_LEVELS = 8.0  # by which a featureless background varies
+EVEN_LEVELS = 8.0  # by which a featureless background varies
 _EXCLUDED = 1 << 10  # sorts after every grey level
 _GAIN_STEP = 4  # the exposure is estimated on every fourth row and column
 
@@ -59,7 +59,7 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
 
 
 def is_featureless(
-    samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = _EVEN_LEVELS, max_spread: float = 16.0
+    samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = EVEN_LEVELS, max_spread: float = 16.0
 ) -> bool:
     """Return whether the plate is flat and calm, like open water or sky. It is then valid however the camera moves.
 

@@ -11,9 +11,9 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from model.masks import Image, Mask
-from model.video._batching import in_parallel
+from model.masks.shapes import Image, Mask
 from model.video.background import IDENTITY, evenly_spaced, is_featureless, warp_affine
+from model.video.batching import in_parallel
 from model.video.registration import CameraStep, Points, Shift, grid_corners, register, shift_at, track_points
 
 Transform = Float[np.ndarray, "2 3"]

@@ -6,10 +6,11 @@ import math
 
 import cv2
 
-from model.masks import Image, resize_area
-from model.methods._internal import Detector
-from model.video._chunk import Networks
-from model.video._familiarity import why_unsuited
+from model.masks.resize import resize_area
+from model.masks.shapes import Image
+from model.methods.detector import Detector
+from model.video.chunk import Networks
+from model.video.familiarity import why_unsuited
 
 UNKNOWN_SCENE = (
     "the model has not been shown to work on this scene, so the bundled real-time model runs in its place: "

@@ -13,11 +13,9 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from model.masks import Image, resize_fast
-from model.methods import FirstStudent
-from model.video._batching import batch_size, batches, in_parallel, run_batch
-from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
-from model.video._spool import ProbabilitySpool
+from model.masks.resize import resize_fast
+from model.masks.shapes import Image
+from model.methods.first_student import FirstStudent
 from model.video.background import (
     Background,
     difference,
@@ -26,7 +24,10 @@ from model.video.background import (
     match_exposure,
     warp_affine,
 )
+from model.video.batching import batch_size, batches, in_parallel, run_batch
 from model.video.camera import CameraEstimation, Stretch, aligned_samples, relative
+from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
+from model.video.spool import ProbabilitySpool
 from model.video.tracking.multi_object import MultiObjectTracking
 
 _UNFAMILIAR = (

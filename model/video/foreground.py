@@ -10,12 +10,13 @@ import numpy as np
 import torch
 from jaxtyping import Bool, Float
 
-from model.masks import Image, resize_fast, resize_linear
+from model.masks.resize import resize_fast, resize_linear
+from model.masks.shapes import Image
 from model.networks.detector_network import NUM_CELL_PLANES, DetectorNetwork
 from model.networks.foreground_network import CELL_PX, SIZE_MULTIPLE, ForegroundNetwork
-from model.video._follower import CameraFollower
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, relative
+from model.video.follower import CameraFollower
 from model.video.plate import SETTLED_FRAMES, RunningPlate, Window
 from model.video.registration import CameraStep, shift_at
 

@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from model.masks import resize_linear
+from model.masks.resize import resize_linear
 
 GRID = (..., slice(3, None, 8), slice(3, None, 8))
 """The pixels from which light and contrast are estimated."""

@@ -13,44 +13,38 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
 
-from model.masks import Image
-from model.video._cache import MeasurementCache
-from model.video._chunk import ChunkResult, Networks, Observer
-from model.video._familiarity import UNFAMILIAR, is_unfamiliar
-from model.video._from_motion import FromMotion as FromMotion
-from model.video._photo import Photo, learned_objects, main_object
-from model.video._scene import Facts
-from model.video._spool import ProbabilitySpool
-from model.video._steps import (
-    AddProposedObjects,
-    AddSmallObjects,
-    AddSteadyRegions,
-    ApplyModel,
-    CompleteByAppearance,
-    CompleteByColour,
-    FillPauses,
-    KeepChangedSeeds,
-    KeepConfirmedSeeds,
-    Plan,
-    SeedFromMotion,
-    SeedFromObjectness,
-    SeedFromPlate,
-    Step,
-    SubtractPlate,
-    SubtractSampledPlate,
-    model_of,
-)
-from model.video._trained_method import TrainedMethod as TrainedMethod
+from model.masks.shapes import Image
+from model.video.cache import MeasurementCache
 from model.video.camera import CameraEstimation
-from model.video.cues._proposals import Proposals
-from model.video.cues._steady import SteadyRegions
+from model.video.chunk import ChunkResult, Networks, Observer
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.pause_filling import PauseFilling
+from model.video.cues.proposals import Proposals
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
+from model.video.cues.steady import SteadyRegions
 from model.video.cues.trained import TrainedCue
+from model.video.familiarity import UNFAMILIAR, is_unfamiliar
+from model.video.from_motion import FromMotion
+from model.video.photo import Photo, learned_objects, main_object
+from model.video.scene import Facts
+from model.video.spool import ProbabilitySpool
+from model.video.steps.appearance import CompleteByAppearance, CompleteByColour
+from model.video.steps.base import Plan, Step
+from model.video.steps.model import ApplyModel, model_of
+from model.video.steps.pauses import FillPauses
+from model.video.steps.plate import AddSmallObjects, SubtractPlate, SubtractSampledPlate
+from model.video.steps.proposals import AddProposedObjects
+from model.video.steps.seeds import (
+    KeepChangedSeeds,
+    KeepConfirmedSeeds,
+    SeedFromMotion,
+    SeedFromObjectness,
+    SeedFromPlate,
+)
+from model.video.steps.steady import AddSteadyRegions
 
 _MOVING_PART = 0.04  # of an object; where no other cue finds anything, it is enough that an animal turns its head
 _PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track

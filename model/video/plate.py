@@ -13,7 +13,8 @@ import cv2
 import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
-from model.masks import Image, resize_area, resize_linear
+from model.masks.resize import resize_area, resize_linear
+from model.masks.shapes import Image
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
 from model.video.illumination import GRID, local_light
 from model.video.registration import CameraStep, warp_plane

@@ -5,16 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from model.video._config import PredictorConfig
-from model.video._detection import Detection
-from model.video._flow import FlowConfig
+from model.video.config import PredictorConfig
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.trained import TrainedCue
+from model.video.detection import Detection
 from model.video.first_student import FirstStudentPipeline
-from model.video.pipelines import Default, Guided, GuidedResting, Resting, TrainedMethod, WithoutFeatures
+from model.video.flow import FlowConfig
+from model.video.pipelines import Default, Guided, GuidedResting, Resting, WithoutFeatures
 from model.video.realtime import Realtime
 from model.video.refinement import LearnedRefinement
+from model.video.trained_method import TrainedMethod
 
 _FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=10.0, static_max_frame_rate=40.0)
 _COARSE = LearnedRefinement(object_side_px=110, min_side_px=0)
@@ -83,7 +84,7 @@ FIRST_STUDENT = PredictorConfig(name="realtime", pipeline=FirstStudentPipeline(r
 """A real-time model from before 0.4.0. Its masks are refined only while the camera moves."""
 
 
-_DETECTOR = PredictorConfig(
+DETECTOR = PredictorConfig(
     name="detector",
     pipeline=Detection(
         fallback=DEFAULT.pipeline, fallback_without_features=NO_FEATURES.pipeline, refinement=DEFAULT.refinement

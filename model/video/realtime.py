@@ -11,9 +11,13 @@ import numpy as np
 import torch
 
 from model.errors import InputError
-from model.masks import MAX_ID, Image, RunLengthIds, halved, paint_regions
-from model.video._chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline, SegmentChunk
-from model.video._spool import ProbabilitySpool
+from model.masks.ids import MAX_ID
+from model.masks.resize import halved
+from model.masks.run_length import RunLengthIds
+from model.masks.shapes import Image
+from model.masks.upsampling import paint_regions
+from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline, SegmentChunk
+from model.video.spool import ProbabilitySpool
 from model.video.stream import Stream, StreamConfig
 from model.video.tracking.identities import ChunkTracks, ClipIdentities
 

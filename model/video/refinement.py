@@ -12,12 +12,12 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 
-from model.dense_crf import DenseCrf, crf_preset
-from model.masks import Image
+from model.dense_crf.crf import DenseCrf, crf_preset
+from model.masks.shapes import Image
 from model.masks.soft import resize_mask
 from model.networks.small_unet import SIZE_MULTIPLE
-from model.video._batching import batch_size, batches, in_parallel, run_batch, uses_batches
-from model.video._masks import as_tensor
+from model.video.batching import batch_size, batches, in_parallel, run_batch, uses_batches
+from model.video.masks import as_tensor
 
 _MAX_BATCH_PIXELS = 2**25  # of the frames that wait for the refiner on a GPU: 100 MB, or four frames of 4K
 

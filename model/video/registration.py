@@ -9,7 +9,7 @@ import cv2
 import numpy as np
 from jaxtyping import Float, UInt8
 
-from model.masks import Image, Mask
+from model.masks.shapes import Image, Mask
 
 Homography = Float[np.ndarray, "3 3"]
 Points = Float[np.ndarray, "_ 2"]

@@ -9,14 +9,15 @@ from itertools import starmap
 import numpy as np
 from jaxtyping import Float
 
-from model.masks import Image, Region
+from model.masks.regions import Region
+from model.masks.shapes import Image
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from model.threads import prefetched
 from model.video.camera import CameraEstimation
 from model.video.foreground import Detection, ForegroundDetection, ForegroundDetector
-from model.video.tracking._tracker import Tracker, TrackerConfig
 from model.video.tracking.detection import detect
+from model.video.tracking.tracker import Tracker, TrackerConfig
 
 _FRAMES_AHEAD = 8
 _SPECK_AREA = 0.001

@@ -110,7 +110,7 @@ def compare(
 
 def print_result(run: Callable[[], dict[str, Any]], *, title: str) -> None:
     """Run a table and print it, also when some of its rows failed."""
-    from tasks.errors import AblationError
+    from tasks.base.errors import AblationError
 
     try:
         result = run()

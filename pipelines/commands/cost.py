@@ -8,12 +8,14 @@ from typing import Any
 import typer
 
 from pipelines.commands.tables import print_ignored_files, print_table, readable_bytes
-from pipelines.runtime import ConsoleProgress, load_settings
-from tasks.ingest import Cost, read_headers
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import SegmentOptions, clip_tasks, estimate_masks
-from tasks.segmentation.runs._internal import find_clips
-from tasks.text import plural
+from pipelines.runtime.environment import load_settings
+from pipelines.runtime.progress import ConsoleProgress
+from tasks.base.text import plural
+from tasks.ingest.cost import Cost, read_headers
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.cost import estimate_masks
+from tasks.segmentation.runs.segment import clip_tasks, find_clips
 
 
 def plan_masks(inputs: list[str], spec: PredictorSpec, options: SegmentOptions) -> dict[str, Any]:

@@ -10,8 +10,8 @@ import typer
 from pipelines.commands.json_output import JsonFile
 from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2, with_options
 from pipelines.commands.tables import print_ignored_files, print_table
-from tasks.ingest_options import IngestPolicy, RecipeRequest
-from tasks.text import plural
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.base.text import plural
 
 Sources = Annotated[
     list[str],
@@ -46,7 +46,7 @@ def plan(
         if dataset is not None or not cost or (recipe, policy) != (RecipeRequest(), IngestPolicy()):
             raise typer.BadParameter("--segment takes no option of an ingest: leave it out, or use gwm segment --plan")
         from pipelines.masks import choose_predictor
-        from tasks.segmentation import SegmentOptions
+        from tasks.segmentation.runs.clip_run import SegmentOptions
 
         _write_json(json_file, plan_masks(sources, choose_predictor(None), SegmentOptions()))
         return
@@ -69,7 +69,7 @@ def ingest(sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy:
     Unreadable footage is recorded as a rejection (see `gwm rejected`) and does not stop the other videos.
     """
     from pipelines.ingest import ingest_footage
-    from tasks.errors import ErrorBudgetError
+    from tasks.base.errors import ErrorBudgetError
 
     try:
         summary = ingest_footage(sources=sources, dataset=dataset, recipe=recipe, policy=policy)
@@ -118,7 +118,7 @@ def datasets(uri: DatasetUri) -> None:
 
     To train on an earlier version, use `gwm train --version N`.
     """
-    from tasks.dataset import list_versions
+    from tasks.dataset.catalog import list_versions
     from tasks.dataset.describe import version_rows
 
     print_table(version_rows(list_versions(uri)), title=f"versions of {uri}")
@@ -143,7 +143,7 @@ def rejected(
 
 
 def _write_json(file: str | None, content: Any) -> None:
-    from tasks.storage import location
+    from tasks.storage.location import location
 
     if file is not None:
         location(file).write_bytes(f"{json.dumps(content, indent=1)}\n".encode())
@@ -161,7 +161,7 @@ def vacuum(
 
     Every version of the dataset stays complete.
     """
-    from tasks.dataset import vacuum as remove_unused
+    from tasks.dataset.vacuum import vacuum as remove_unused
 
     sizes = remove_unused(uri, older_than_hours=older_than, dry_run=dry_run)
     for path in sizes:

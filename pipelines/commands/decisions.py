@@ -9,7 +9,7 @@ import typer
 from pipelines.commands.tables import print_json, print_table
 
 if TYPE_CHECKING:
-    from tasks.promotion import DecisionRecord
+    from tasks.promotion.record import DecisionRecord
 
 Reason = Annotated[str, typer.Option(help="The reason, which is recorded for `gwm decisions`.", show_default=False)]
 Name = Annotated[str, typer.Argument(help="Name of the registered model.", show_default=False)]
@@ -23,16 +23,16 @@ def promote(
 
     The replaced champion gets the alias models:/NAME@previous.
     """
-    from pipelines.runtime import load_settings
-    from tasks.promotion import promote as promote_model
+    from pipelines.runtime.environment import load_settings
+    from tasks.promotion.ledger import promote as promote_model
 
     _print_champion(promote_model(model, reason, load_settings()))
 
 
 def rollback(name: Name, reason: Reason = "rolled back") -> None:
     """Restore the previous champion by swapping the aliases champion and previous."""
-    from pipelines.runtime import load_settings
-    from tasks.promotion import roll_back
+    from pipelines.runtime.environment import load_settings
+    from tasks.promotion.ledger import roll_back
 
     _print_champion(roll_back(name, reason, load_settings()))
 
@@ -47,9 +47,9 @@ def decisions(
     ] = False,
 ) -> None:
     """List the promotion decisions for a registered model, newest first, with their reasons."""
-    from pipelines.runtime import load_settings
-    from tasks.errors import InputError
-    from tasks.promotion import read_decisions
+    from pipelines.runtime.environment import load_settings
+    from tasks.base.errors import InputError
+    from tasks.promotion.ledger import read_decisions
 
     records = read_decisions(name, load_settings())
     if not records:

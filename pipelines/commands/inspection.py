@@ -8,7 +8,7 @@ import typer
 
 from pipelines.commands.data import DatasetUri
 from pipelines.commands.tables import print_json, print_table, readable_bytes
-from tasks.text import plural
+from tasks.base.text import plural
 
 Version = Annotated[int | None, typer.Option(min=0, help="Dataset version; the latest by default.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")]
@@ -67,8 +67,8 @@ def trace(
     The lineage leads from the model through its run, dataset version and shards to the hashes of the footage. A step
     that was not recorded, or whose file no longer exists, is shown as missing.
     """
-    from pipelines.runtime import load_settings
-    from tasks.inspection import trace as follow
+    from pipelines.runtime.environment import load_settings
+    from tasks.inspection.trace import trace as follow
 
     found = follow(target, load_settings(), version=version)
     if as_json:
@@ -128,10 +128,10 @@ def preview(
     clips: Annotated[int, typer.Option(min=1, help="Number of clips to show, sampled evenly in name order.")] = 24,
 ) -> None:
     """Write an HTML page with stored frames, optical flow and masks of a sample of clips."""
-    from pipelines.runtime import ConsoleProgress
-    from tasks.dataset import open_dataset
+    from pipelines.runtime.progress import ConsoleProgress
+    from tasks.dataset.catalog import open_dataset
     from tasks.inspection.preview import write_preview
-    from tasks.storage import location
+    from tasks.storage.location import location
 
     snapshot = open_dataset(dataset, version)
     with ConsoleProgress("preview") as progress:

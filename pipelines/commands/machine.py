@@ -10,8 +10,8 @@ from typing import Annotated
 import typer
 
 from pipelines.commands.tables import print_json, print_table
-from tasks.credentials import SECRET_URIS, conceal, is_concealed, redact
-from tasks.errors import GwmError
+from tasks.base.credentials import SECRET_URIS, conceal, is_concealed, redact
+from tasks.base.errors import GwmError
 
 
 def up(
@@ -26,8 +26,10 @@ def up(
     folders under GWM_HOME, and auto: gwm for train-gwm, and the champion's preset for retraining. A variable
     that is not set keeps its last value. Parameters, schedules and job variables that you have edited stay too.
     """
-    from pipelines.runtime import PROJECT_ROOT, load_settings, password_file, servers, write_client_script
-    from tasks.registry import list_models
+    from pipelines.runtime import servers
+    from pipelines.runtime.environment import PROJECT_ROOT, load_settings
+    from pipelines.runtime.password import password_file, write_client_script
+    from tasks.registry.versions import list_models
 
     settings = load_settings()
     if is_concealed(footage := conceal(os.environ.get("GWM_FOOTAGE", ""))):  # Prefect stores it as a parameter
@@ -54,7 +56,8 @@ def up(
 
 def down() -> None:
     """Stop the servers that `gwm up` started."""
-    from pipelines.runtime import load_settings, servers
+    from pipelines.runtime import servers
+    from pipelines.runtime.environment import load_settings
 
     stopped = servers.down(load_settings())
     typer.echo(f"stopped {', '.join(stopped)}" if stopped else "nothing was running")
@@ -70,7 +73,7 @@ def status(
     as_json: Annotated[bool, typer.Option("--json", help="Print the complete result as JSON.")] = False,
 ) -> None:
     """Show servers, deployments, overdue schedules, flow runs, champion models and datasets."""
-    from pipelines.runtime import load_settings
+    from pipelines.runtime.environment import load_settings
     from pipelines.runtime.status import read_status
 
     found = read_status(load_settings(), datasets or ())
@@ -94,8 +97,8 @@ def doctor(
     ] = False,
 ) -> None:
     """Check packages, accelerators, weights, storage and ports. Exit status 1 if something is broken."""
-    from pipelines.runtime import load_settings
     from pipelines.runtime.doctor import examine
+    from pipelines.runtime.environment import load_settings
 
     findings = examine(load_settings(), places=tuple(place or ()), offline=offline)
     print_table([vars(finding) for finding in findings], title="doctor")

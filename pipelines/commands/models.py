@@ -57,10 +57,11 @@ def train(
     If training is interrupted, the same command resumes it. For datasets with different frame gaps, such as FBMS59 and
     DAVIS2016, add --set data.gaps_from=recipe.
     """
-    from pipelines.runtime import AUTO, EXPERIMENTS
+    from pipelines.runtime.environment import EXPERIMENTS
+    from pipelines.runtime.preset import AUTO
     from pipelines.train import paired, train_gwm
-    from tasks.experiment import load_experiment
-    from tasks.training import scenes_for
+    from tasks.experiment.config import load_experiment
+    from tasks.training.data.sources import scenes_for
 
     datasets = dataset or [scenes_for(load_experiment("gwm" if experiment == AUTO else experiment, EXPERIMENTS))]
     (first, pinned), *others = paired(datasets, version)
@@ -219,9 +220,9 @@ def retrain(
 
 def _copy_page(page: str, model: str) -> None:
     """Copy the page ``runs:/ID/PATH`` out of MLflow, over that of the model's previous retraining, and say where."""
-    from pipelines.runtime import load_settings
-    from tasks.errors import StorageError
-    from tasks.registry import open_run
+    from pipelines.runtime.environment import load_settings
+    from tasks.base.errors import StorageError
+    from tasks.registry.runs import open_run
 
     settings = load_settings()
     _, run_id, name = page.split("/", 2)

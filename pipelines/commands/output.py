@@ -16,8 +16,8 @@ import typer
 from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
-from tasks.object_options import ObjectOptions
-from tasks.text import plural
+from tasks.base.object_options import ObjectOptions
+from tasks.base.text import plural
 
 _MAX_ROWS = 40  # about one screen of a terminal
 
@@ -83,12 +83,13 @@ def segment(
     also in a folder of unrelated photos. Running the command again with another --format only adds that format.
     """
     with _loading_libraries():
-        from pipelines.commands._long_footage import announce_long_run
+        from pipelines.commands.long_footage import announce_long_run
         from pipelines.masks import choose_predictor, resolve_alias, write_masks
-        from pipelines.runtime import ConsoleProgress, load_settings
-        from tasks.footage import DecodeOptions
-        from tasks.registry import resolve_model
-        from tasks.segmentation import SegmentOptions
+        from pipelines.runtime.environment import load_settings
+        from pipelines.runtime.progress import ConsoleProgress
+        from tasks.footage.frames import DecodeOptions
+        from tasks.registry.registry import resolve_model
+        from tasks.segmentation.runs.clip_run import SegmentOptions
 
         reference = resolve_alias(model) if model else None
         folder = str(resolve_model(reference, load_settings())) if reference else None
@@ -127,8 +128,8 @@ def _loading_libraries() -> Iterator[None]:
         return
     gc.disable()
     try:
-        from tasks.compute import reuse_frame_memory
-        from tasks.decoding import prepare_decoder
+        from model.memory import reuse_frame_memory
+        from tasks.decoding.server_handle import prepare_decoder
 
         reuse_frame_memory()
         prepare_decoder()
@@ -148,9 +149,10 @@ def render(
     seed: Annotated[int, typer.Option(min=0, help="Random seed of the scenes.")] = 0,
 ) -> None:
     """Render synthetic demo videos (H.264) with ground-truth masks and optical flow."""
-    from pipelines.runtime import ConsoleProgress
-    from tasks.footage.rendering import render_footage
-    from tasks.storage import location, prove_writable
+    from pipelines.runtime.progress import ConsoleProgress
+    from tasks.storage.checks import prove_writable
+    from tasks.storage.location import location
+    from tasks.synthetic.footage import render_footage
 
     place = location(out)
     folder = place.local_path  # raises for a remote place: the encoder needs a real file

@@ -6,10 +6,14 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from pipelines.commands.cost import cost_lines
-from pipelines.runtime import ConsoleProgress, load_settings
-from tasks.dataset import present_videos
-from tasks.ingest import estimate_cost, make_recipe, plan_lines, plan_totals, prepare_ingest, read_headers
-from tasks.ingest_options import IngestPolicy, RecipeRequest
+from pipelines.runtime.environment import load_settings
+from pipelines.runtime.progress import ConsoleProgress
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.dataset.catalog import present_videos
+from tasks.ingest.cost import estimate_cost, read_headers
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.report import plan_lines, plan_totals
 
 
 def plan_footage(

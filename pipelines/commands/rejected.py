@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from tasks.dataset import dataset_exists
+from tasks.base.errors import DatasetError, is_retried, parse_reasons
+from tasks.base.options import IngestPolicy
+from tasks.dataset.catalog import dataset_exists
 from tasks.dataset.rejections import RecordedRejection, read_rejected
-from tasks.errors import DatasetError, is_retried, parse_reasons
-from tasks.ingest_options import IngestPolicy
 
 
 def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, Any]]:

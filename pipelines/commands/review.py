@@ -35,10 +35,10 @@ def show(folder: str, first: Sequence[str] = (), *, port: int = 0, opens: bool =
     from contextlib import suppress
 
     from pipelines.loopback import single_use_address
-    from pipelines.review import review_page
-    from tasks.errors import InputError
-    from tasks.segmentation import RESULT_FILE
-    from tasks.storage import location
+    from pipelines.review.server import review_page
+    from tasks.base.errors import InputError
+    from tasks.segmentation.results.result_folder import RESULT_FILE
+    from tasks.storage.location import location
 
     place = location(folder).local_path
     if place.is_file():

@@ -11,8 +11,8 @@ from datetime import datetime
 from itertools import chain
 from typing import Any
 
-from tasks.credentials import map_strings, redact
-from tasks.errors import printable
+from tasks.base.credentials import map_strings, redact
+from tasks.base.errors import printable
 
 _UNSEARCHED = "ignored files that have no video or image extension: {}"
 _BESIDE_VIDEOS = (
@@ -53,8 +53,8 @@ def print_facts(facts: Mapping[str, Any], *, title: str) -> None:
 
 def print_ignored_files(counts: Mapping[str, int]) -> None:
     """List the ignored files by extension, so that the user notices if footage is among them."""
-    from tasks.footage import SKIP_REASONS  # imported late to keep --help fast
-    from tasks.footage._internal import IMAGE_EXTENSIONS
+    from tasks.footage.files import IMAGE_EXTENSIONS
+    from tasks.footage.libraries import SKIP_REASONS  # imported late to keep --help fast
 
     by_cause = defaultdict[str, list[str]](list)
     for name in (name for name in counts if name not in SKIP_REASONS):

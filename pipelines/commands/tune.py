@@ -8,7 +8,7 @@ import typer
 
 from pipelines.commands.models import FeatureSha256, FeatureWeights, ModelReference, Overrides, split
 from pipelines.commands.tables import print_table
-from tasks.text import plural
+from tasks.base.text import plural
 
 
 def tune(
@@ -68,10 +68,11 @@ def fine_tune(
     This is the only command that trains with labels. It produces a score and leaves the original model unchanged. The
     same command resumes an interrupted run.
     """
-    from pipelines.runtime import ConsoleProgress, load_settings
-    from tasks.compute import select_device
+    from pipelines.runtime.environment import load_settings
+    from pipelines.runtime.progress import ConsoleProgress
+    from tasks.compute.devices import select_device
     from tasks.evaluation.pascal_voc import FineTuning, fine_tune_on_voc
-    from tasks.registry import resolve_model
+    from tasks.registry.registry import resolve_model
 
     settings = load_settings()
     options = FineTuning(num_steps=steps, batch_size=batch)

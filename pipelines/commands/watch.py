@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tasks.errors import InputError, printable
-from tasks.text import plural
+from tasks.base.errors import InputError, printable
+from tasks.base.text import plural
 
 if TYPE_CHECKING:
-    from tasks.watch import Event, Watcher
+    from tasks.watch.records import Event
+    from tasks.watch.watcher import Watcher
 
 Sources = Annotated[
     list[str] | None,
@@ -60,10 +61,12 @@ def watch(
     import webbrowser
 
     from pipelines.loopback import single_use_address
-    from pipelines.runtime import load_settings
-    from pipelines.watch import watch_page
-    from tasks.compute import use_threads
-    from tasks.watch import Watcher, WatchOptions, find_cameras
+    from pipelines.runtime.environment import load_settings
+    from pipelines.watch.app import watch_page
+    from tasks.compute.allocation import use_threads
+    from tasks.watch.options import WatchOptions
+    from tasks.watch.sources import find_cameras
+    from tasks.watch.watcher import Watcher
 
     settings = load_settings()
     options = WatchOptions.parse(

@@ -18,15 +18,15 @@ def weights(
     On a machine without network access, copy the file into the folder printed in the last line, under the listed file
     name.
     """
-    from pipelines.runtime import load_settings
-    from tasks.weights import fetch_weights, weights_table
+    from pipelines.runtime.environment import load_settings
+    from tasks.weights.fetch import fetch_weights, weights_table
 
     settings = load_settings()
     if name is None:
         print_table(weights_table(settings.weights_path), title="weights")
         typer.echo(f"files belong in {settings.weights_path}")
         return
-    from pipelines.runtime import ConsoleProgress
+    from pipelines.runtime.progress import ConsoleProgress
 
     with ConsoleProgress(f"fetch {name}") as progress:
         local = fetch_weights(
@@ -60,9 +60,9 @@ def import_checkpoint(
     No code in the checkpoint is executed. A GWM head and its backbone become a model in MLflow. A backbone becomes
     named weights for method.maskformer.backbone_weights, --feature-weights and --backbone.
     """
-    from pipelines._resolve import require_model_name
-    from pipelines.runtime import load_settings
-    from tasks.promotion import promote_if_first
+    from pipelines.resolve import require_model_name
+    from pipelines.runtime.environment import load_settings
+    from tasks.promotion.ledger import promote_if_first
     from tasks.registry.imports import ImportRequest, import_checkpoint
 
     require_model_name(register)
@@ -91,10 +91,11 @@ def export_model(
 
     docs/detector.md and docs/serving.md describe their inputs and outputs.
     """
-    from pipelines.runtime import load_settings
-    from tasks.prediction import export_onnx
-    from tasks.registry import load_model, resolve_model
-    from tasks.storage import location
+    from pipelines.runtime.environment import load_settings
+    from tasks.prediction.export import export_onnx
+    from tasks.registry.model_files import load_model
+    from tasks.registry.registry import resolve_model
+    from tasks.storage.location import location
 
     target = location(out)
     metadata = export_onnx(load_model(str(resolve_model(model, load_settings()))), target)

@@ -1,7 +1,7 @@
 # The motion network, which segments independently moving objects in optical flow. It trains on synthetic scenes that
 # are rendered on the fly, so it needs no footage and no human labels. The default pipeline uses the bundled one.
 # Command:  gwm train --experiment motion   (one stage on 3000 scenes)
-#           python -m pipelines.recipes motion_model --out DIR   (the three stages of the bundled network)
+#           python -m recipes motion_model --out DIR   (the three stages of the bundled network)
 # Hardware: 2 CPU cores
 # Time:     26, 28 and 20 minutes for the three stages, the last two on a slow, busy machine
 # Expected: the bundled network: label-free J 67.7 on ten sequences of DAVIS2016 at 480p, alone and without CRF

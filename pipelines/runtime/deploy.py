@@ -29,13 +29,13 @@ from prefect.exceptions import ObjectNotFound
 from prefect.flows import Flow, load_flow_from_entrypoint
 from prefect.workers.process import ProcessWorker
 
-from pipelines.runtime._edits import differences, former_defaults, job_variables_of, upgraded_parameters, with_edits
-from pipelines.runtime._entries import Entry, parse_entry
-from pipelines.runtime._environment import load_settings
-from pipelines.runtime._stored_secrets import CLEAR_TEXT, clear_secrets, references_in, without_references
+from pipelines.runtime.edits import differences, former_defaults, job_variables_of, upgraded_parameters, with_edits
+from pipelines.runtime.entries import Entry, parse_entry
+from pipelines.runtime.environment import load_settings
 from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables, module
-from tasks.credentials import redact
-from tasks.documents import load_yaml, read_document
+from pipelines.runtime.stored_secrets import CLEAR_TEXT, clear_secrets, references_in, without_references
+from tasks.base.credentials import redact
+from tasks.base.documents import load_yaml, read_document
 
 _RECORD = "\n\n<!-- The defaults at the last deployment: {} -->"
 _RECORD_PATTERN = re.compile(_RECORD.strip().format("(.*)"))

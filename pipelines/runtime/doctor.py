@@ -22,12 +22,15 @@ from packaging.specifiers import SpecifierSet
 
 from model.errors import GwmError
 from pipelines.runtime import servers
-from pipelines.runtime._temporary_server import require_readable_database
-from tasks.compute import gpu_problem, num_cpus, total_memory
-from tasks.decoding import confinement
-from tasks.settings import Settings
-from tasks.storage import location, prove_writable, require_atomic_create
-from tasks.weights import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, cached_file, fetch_weights, web_address
+from pipelines.runtime.temporary_server import require_readable_database
+from tasks.base.settings import Settings
+from tasks.compute.allocation import num_cpus, total_memory
+from tasks.compute.devices import gpu_problem
+from tasks.decoding.session import confinement
+from tasks.storage.checks import prove_writable, require_atomic_create
+from tasks.storage.location import location
+from tasks.weights.catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, web_address
+from tasks.weights.fetch import cached_file, fetch_weights
 
 Status = Literal["ok", "warn", "fail"]
 NETWORK_SECONDS = 3.0

@@ -11,8 +11,9 @@ from typing import Annotated
 
 from pydantic import WithJsonSchema
 
-from pipelines.runtime import AUTO, EXPERIMENTS
-from tasks.experiment import available_presets
+from pipelines.runtime.environment import EXPERIMENTS
+from pipelines.runtime.preset import AUTO
+from tasks.experiment.config import available_presets
 
 
 def one_of(names: Iterable[str]) -> WithJsonSchema:

@@ -23,13 +23,13 @@ from urllib.parse import urlsplit
 
 import psutil
 
-from pipelines.runtime._password import CLIENT_VARIABLES, SERVER_VARIABLES, read_password
-from pipelines.runtime._preset import AUTO
-from pipelines.runtime._temporary_server import require_readable_database
-from tasks.errors import ServiceError
-from tasks.orphans import mortal_environment
-from tasks.release import stamped, unstamped
-from tasks.settings import START_SECONDS, Settings
+from pipelines.runtime.password import CLIENT_VARIABLES, SERVER_VARIABLES, read_password
+from pipelines.runtime.preset import AUTO
+from pipelines.runtime.temporary_server import require_readable_database
+from tasks.base.errors import ServiceError
+from tasks.base.orphans import mortal_environment
+from tasks.base.release import stamped, unstamped
+from tasks.base.settings import START_SECONDS, Settings
 
 PREFECT_PORT = 4200  # Prefect's default
 MLFLOW_PORT = 5000  # MLflow's default
@@ -89,7 +89,7 @@ def up(
         stop(server, settings)
     started = [start_prefect(settings, ports["prefect"])]
     if settings.tracking_uri.startswith("sqlite:"):  # otherwise there is a server already
-        from tasks.registry import follow_moved_home  # torch takes seconds to import
+        from tasks.registry.moved_home import follow_moved_home  # torch takes seconds to import
 
         follow_moved_home(settings)
         started.append(start_mlflow(settings, ports["mlflow"]))

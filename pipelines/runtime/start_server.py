@@ -19,10 +19,10 @@ from typing import Any
 
 import wrapt
 
-from pipelines.runtime._environment import PROJECT_ROOT, load_settings
-from pipelines.runtime._guard import Guard
-from pipelines.runtime._password import SERVER_VARIABLES, read_password
-from tasks.settings import START_SECONDS
+from pipelines.runtime.environment import PROJECT_ROOT, load_settings
+from pipelines.runtime.guard import Guard
+from pipelines.runtime.password import SERVER_VARIABLES, read_password
+from tasks.base.settings import START_SECONDS
 
 logger = logging.getLogger(__name__)
 
@@ -77,7 +77,7 @@ def _serve_mlflow(options: list[str]) -> None:
         *command, app = arguments[0]
         if app != _MLFLOW_APP:
             sys.exit(f"cannot protect {app} with a password: omit --app-name, --gunicorn-opts and --waitress-opts")
-        return run([*command, "--app-dir", str(PROJECT_ROOT), "--factory", f"{__package__}._guard:mlflow_app"], **named)
+        return run([*command, "--app-dir", str(PROJECT_ROOT), "--factory", f"{__package__}.guard:mlflow_app"], **named)
 
     wrapt.wrap_function_wrapper("mlflow.server", "_exec_cmd", run_guarded)
     server.main(options)

@@ -21,13 +21,14 @@ from prefect.client.schemas.sorting import DeploymentSort, FlowRunSort
 from prefect.settings import PREFECT_API_URL, PREFECT_UI_URL
 
 from pipelines.runtime.servers import running_url
-from tasks.credentials import conceal, redact
-from tasks.dataset import list_versions
+from tasks.base.credentials import conceal, redact
+from tasks.base.errors import GwmError
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import list_versions
 from tasks.dataset.rejections import read_rejected
-from tasks.errors import GwmError
-from tasks.promotion import read_decisions
-from tasks.registry import CHAMPION, RegisteredModel, list_models, open_run, warn_if_unsafe
-from tasks.settings import Settings
+from tasks.promotion.ledger import read_decisions
+from tasks.registry.runs import open_run
+from tasks.registry.versions import CHAMPION, RegisteredModel, list_models, warn_if_unsafe
 
 MAX_RUNS = 8
 """Flow runs shown for each state, so that the output fits on one screen."""

@@ -16,24 +16,24 @@ from typing import Any
 import psutil
 import ray
 
-from tasks.compute._allocation import available_memory, num_cpus
-from tasks.compute._devices import gpu_problem_of_worker, select_device
-from tasks.compute._ray_start import (
+from tasks.base.errors import ServiceError
+from tasks.base.release import VERSION, VERSION_VARIABLE
+from tasks.base.settings import START_SECONDS, Settings, job_environment, prepare_process
+from tasks.compute.allocation import available_memory, num_cpus
+from tasks.compute.devices import gpu_problem_of_worker, select_device
+from tasks.compute.driver import WORKER_VARIABLE, serving_workers
+from tasks.compute.ray_start import (
     local_token,
     long_start_timeout,
     private_node,
     reload_ray_config,
     without_usage_stats_process,
 )
-from tasks.compute.driver import WORKER_VARIABLE, serving_workers
 from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
-from tasks.errors import ServiceError
-from tasks.release import VERSION, VERSION_VARIABLE
-from tasks.settings import START_SECONDS, Settings, job_environment, prepare_process
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 _SHIPPED_PACKAGES = ("model", "tasks")
-WORKER_START = "tasks.compute._worker_start.load_packages"
+WORKER_START = "tasks.compute.worker_start.load_packages"
 _SMALLEST_GPU_NODE = {"CPU": 4, "GPU": 1}
 _MEBIBYTE = 1 << 20
 _WORKER_TIMEOUTS = dict.fromkeys(

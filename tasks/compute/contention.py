@@ -21,8 +21,8 @@ import ray
 from ray._private.state import state
 from ray.core.generated import gcs_pb2
 
+from tasks.base.text import plural
 from tasks.compute.shares import Node
-from tasks.text import plural
 
 logger = logging.getLogger(__name__)
 

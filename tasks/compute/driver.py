@@ -8,8 +8,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tasks.settings import Settings
-from tasks.storage import keep_transience
+from tasks.base.settings import Settings
+from tasks.storage.retries import keep_transience
 
 Result = TypeVar("Result")
 

@@ -14,16 +14,14 @@ from functools import partial
 from itertools import count, islice
 from typing import Any
 
-from tasks.compute._actors import ActorGroup, WorkerFactory
-from tasks.compute._actors import Worker as Worker
-from tasks.compute._allocation import limited_threads
-from tasks.compute._scheduler import Item, Scheduler
-from tasks.compute._scheduler import PoolResult as PoolResult
+from tasks.base.settings import Settings
+from tasks.compute.actors import ActorGroup, Worker, WorkerFactory
+from tasks.compute.allocation import limited_threads
 from tasks.compute.cluster import ray_session
 from tasks.compute.contention import explained_waits
+from tasks.compute.scheduler import Item, PoolResult, Scheduler
 from tasks.compute.shared_paths import marked_folders, read_paths
 from tasks.compute.shares import PoolResources
-from tasks.settings import Settings
 
 
 def run_pool(

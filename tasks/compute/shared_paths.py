@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
-from tasks.errors import ConfigError, StorageError
-from tasks.storage import Location, location
+from tasks.base.errors import ConfigError, StorageError
+from tasks.storage.location import Location, location
 
 # a sample is enough to find a missing mount
 _MAX_FOLDERS = 64

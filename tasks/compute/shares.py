@@ -9,8 +9,8 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from tasks.errors import ConfigError
-from tasks.settings import Settings
+from tasks.base.errors import ConfigError
+from tasks.base.settings import Settings
 
 MAX_PENDING_ACTORS = 100
 """Most actors kept pending on a cluster to make its autoscaler add nodes. Creating each costs the driver 17 ms."""

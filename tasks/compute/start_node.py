@@ -21,8 +21,8 @@ from pathlib import Path
 from ray._raylet import GcsClient  # type: ignore[attr-defined]
 from ray.scripts.scripts import start
 
-from tasks.compute._ray_start import long_start_timeout, reload_ray_config, without_usage_stats_process
-from tasks.settings import START_SECONDS, Settings, prepare_process
+from tasks.base.settings import START_SECONDS, Settings, prepare_process
+from tasks.compute.ray_start import long_start_timeout, reload_ray_config, without_usage_stats_process
 
 
 def wait_for_nodes(address: str, number: int, seconds: float = START_SECONDS) -> None:

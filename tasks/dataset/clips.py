@@ -19,12 +19,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from tasks.credentials import conceal
-from tasks.dataset._catalog import present_ids
-from tasks.dataset._fingerprint import NUM_BYTES, FingerprintBuilder, near_duplicates
-from tasks.dataset._snapshot import ClipKey
-from tasks.dataset._tables import CLIPS_TABLE, find_table, merge_rows, read_table, table_uri
+from tasks.base.credentials import conceal
+from tasks.dataset.catalog import present_ids
+from tasks.dataset.fingerprint import NUM_BYTES, FingerprintBuilder, near_duplicates
 from tasks.dataset.flow_codec import num_clamped_components
+from tasks.dataset.snapshot import ClipKey
+from tasks.dataset.tables import CLIPS_TABLE, find_table, merge_rows, read_table, table_uri
 from tasks.dataset.writer import FrameRow, VideoLabel
 
 CLIPS_SCHEMA = pa.schema(
@@ -75,7 +75,7 @@ class ClipFacts:
             None without optical flow.
         too_short: no frame has optical flow over every gap.
         is_static: ``mean_motion`` is below STATIC_MOTION.
-        fingerprint: perceptual hash (``_fingerprint.py``); None for a clip without contrast.
+        fingerprint: perceptual hash (``fingerprint.py``); None for a clip without contrast.
         num_damaged: frames with missing data that the decoder concealed.
         start_seconds: time of the first frame in the video.
         footage_seconds: length of the whole video without its pauses, if only excerpts of it may have been kept.

@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from tasks.compute import mapped
-from tasks.dataset import DatasetSnapshot, DatasetVersion, StoredClip, StoredShard, list_versions, open_dataset
+from model.threads import mapped
+from tasks.dataset.catalog import list_versions, open_dataset
 from tasks.dataset.clips import mean_motion, num_damaged
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
 from tasks.dataset.rejections import RecordedRejection, read_rejected
 from tasks.dataset.rows import read_footer
+from tasks.dataset.snapshot import DatasetSnapshot, DatasetVersion, StoredClip, StoredShard
 
 MAX_FOOTERS = 64
 """Number of shards measured: enough for stable proportions, few enough for S3 to answer within seconds."""

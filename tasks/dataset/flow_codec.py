@@ -24,8 +24,8 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from model.compiled import compiled
-from tasks.dataset._schema import STEPS_PER_PIXEL as STEPS_PER_PIXEL
-from tasks.errors import DatasetError, InputError
+from tasks.base.errors import DatasetError, InputError
+from tasks.dataset.schema import STEPS_PER_PIXEL
 
 MAX_ERROR_PX = 0.5 / STEPS_PER_PIXEL
 """Largest difference between a decoded and an original component that was not clamped."""

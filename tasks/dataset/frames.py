@@ -25,18 +25,19 @@ from numpy.typing import NDArray
 from torch import Tensor
 from torch.utils.data._utils.collate import default_collate, default_collate_fn_map
 
-from model.optical_flow import GAP_PRESETS
 from model.optical_flow.dis import DisEstimator
+from model.optical_flow.estimator import GAP_PRESETS
 from model.optical_flow.keyframes import keyframe_flows
 from model.types import FramePair, PairPart
-from tasks.dataset._recipe import flow_frames
-from tasks.dataset._schema import flow_column
-from tasks.dataset._snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
+from tasks.base.errors import DatasetError, StorageError
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import MASK_COLUMNS, decode_objects
+from tasks.dataset.recipe import flow_frames
 from tasks.dataset.rows import StoredRow, damage_error, why_unreadable
-from tasks.errors import DatasetError, StorageError
-from tasks.storage import Location, with_retries
+from tasks.dataset.schema import flow_column
+from tasks.dataset.snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
+from tasks.storage.location import Location
+from tasks.storage.retries import with_retries
 
 _OPEN_FILES_PER_THREAD = 32
 

@@ -15,12 +15,12 @@ import logging
 from collections.abc import Collection
 from contextlib import suppress
 
-from tasks.dataset._damage import is_whole_archive
+from tasks.base.errors import StorageError
+from tasks.base.release import VERSION
+from tasks.dataset.damage import is_whole_archive
 from tasks.dataset.keyframes import evict
 from tasks.dataset.windows import Window
-from tasks.errors import StorageError
-from tasks.release import VERSION
-from tasks.storage import Location, location
+from tasks.storage.location import Location, location
 
 logger = logging.getLogger(__name__)
 

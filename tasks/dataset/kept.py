@@ -9,10 +9,10 @@ from dataclasses import dataclass
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tasks.dataset._catalog import present_videos
-from tasks.dataset._snapshot import DatasetSnapshot, StoredVideo
+from tasks.base.text import clock_time, plural
+from tasks.dataset.catalog import present_videos
 from tasks.dataset.clips import read_clips
-from tasks.text import clock_time, plural
+from tasks.dataset.snapshot import DatasetSnapshot, StoredVideo
 
 SAME_TIME_SECONDS = 1e-6
 """Times are fractions in a video, and float64 in the tables."""

@@ -28,11 +28,12 @@ from torch.nn import functional as F
 from model.images import resize_flow, similar_size
 from model.optical_flow.dis import DisEstimator
 from model.types import FramePair, PairPart
+from tasks.base.errors import DatasetError, StorageError
+from tasks.base.release import stamped, unstamped
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.windows import Window
-from tasks.errors import DatasetError, StorageError
-from tasks.release import stamped, unstamped
-from tasks.storage import Location, location, with_retries
+from tasks.storage.location import Location, location
+from tasks.storage.retries import with_retries
 
 logger = logging.getLogger(__name__)
 

@@ -29,23 +29,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from deltalake.transaction import AddAction
 
-from model.masks import MAX_8_BIT_ID, Ids, narrowed, run_lengths
-from tasks.dataset._damage import damaged_shards
-from tasks.dataset._entries import (
-    add_action,
-    commit_shards,
-    create_table,
-    entries_of,
-    limit_data_skipping,
-    read_entries,
-)
-from tasks.dataset._schema import MASKS_FORMAT
-from tasks.dataset._snapshot import ClipKey, DatasetSnapshot, StoredClip, StoredShard, entry_rows, shard_of_entry
-from tasks.dataset._tables import MASKS_TABLE, find_table, retry_commit, table_uri
+from model.masks.ids import MAX_8_BIT_ID, narrowed
+from model.masks.run_length import run_lengths
+from model.masks.shapes import Ids
+from tasks.base.errors import DatasetError
+from tasks.base.text import plural
+from tasks.dataset.damage import damaged_shards
+from tasks.dataset.entries import add_action, commit_shards, create_table, entries_of, limit_data_skipping, read_entries
 from tasks.dataset.rows import read_rows
-from tasks.errors import DatasetError
-from tasks.storage import Location, hash_bytes, location, with_retries
-from tasks.text import plural
+from tasks.dataset.schema import MASKS_FORMAT
+from tasks.dataset.snapshot import ClipKey, DatasetSnapshot, StoredClip, StoredShard, entry_rows, shard_of_entry
+from tasks.dataset.tables import MASKS_TABLE, find_table, retry_commit, table_uri
+from tasks.storage.hashing import hash_bytes
+from tasks.storage.location import Location, location
+from tasks.storage.retries import with_retries
 
 MASKS_SCHEMA = pa.schema(
     [

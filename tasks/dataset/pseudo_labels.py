@@ -19,12 +19,14 @@ from typing import Any
 import numpy as np
 from jaxtyping import UInt8
 
-from tasks.dataset._damage import ARCHIVE_ERRORS, is_whole_archive
-from tasks.dataset.windows import Window
-from tasks.dataset.windows import sample_windows as sample_windows  # its place in earlier releases
-from tasks.errors import DatasetError
-from tasks.release import refuse_newer
-from tasks.storage import Location, location, with_retries
+from tasks.base.errors import DatasetError
+from tasks.base.release import refuse_newer
+from tasks.dataset.damage import ARCHIVE_ERRORS, is_whole_archive
+from tasks.dataset.windows import (
+    Window,  # its place in earlier releases
+)
+from tasks.storage.location import Location, location
+from tasks.storage.retries import with_retries
 
 logger = logging.getLogger(__name__)
 
@@ -55,12 +57,13 @@ def write_pseudo_labels(window: Window, teacher: str, probabilities: UInt8[np.nd
     with_retries(lambda: label_file(window, teacher).write_new(stream.getvalue()))
 
 
-def read_pseudo_labels(window: Window, teacher: str, array: str = "probabilities") -> UInt8[np.ndarray, "t ..."]:
-    """Return the pseudo-labels of a window; raises DatasetError if they are missing or damaged."""
-    return _read(window, teacher, array)
+def read_pseudo_labels(
+    window: Window, teacher: str, array: str = "probabilities", *, is_optional: bool = False
+) -> np.ndarray:
+    """Return an array of a window's pseudo-labels; raises DatasetError if they are missing or damaged.
 
-
-def _read(window: Window, teacher: str, array: str, *, is_optional: bool = False) -> np.ndarray:
+    An optional array that the file lacks is returned empty.
+    """
     file = label_file(window, teacher)
     if not with_retries(file.exists):
         raise DatasetError(f"{window} has no pseudo-labels at {file.uri}: gwm train and gwm retrain compute them")

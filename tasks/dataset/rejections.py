@@ -1,6 +1,6 @@
 """The table ``<dataset>/rejected``: footage that could not be ingested, with the reason and the number of attempts.
 
-There is one row per source and content. ``tasks/errors.py`` lists all reasons.
+There is one row per source and content. ``tasks/base/errors.py`` lists all reasons.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from tasks.credentials import conceal, is_concealed, redact, reveal
-from tasks.dataset._tables import REJECTED_TABLE, find_table, merge_rows, read_table, table_exists, table_uri
-from tasks.errors import Rejection
+from tasks.base.credentials import conceal, is_concealed, redact, reveal
+from tasks.base.errors import Rejection
+from tasks.dataset.tables import REJECTED_TABLE, find_table, merge_rows, read_table, table_exists, table_uri
 
 SCHEMA = pa.schema(
     [

@@ -15,11 +15,12 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tasks.dataset._damage import report_damage
-from tasks.dataset._snapshot import StoredClip
-from tasks.dataset._tables import MASKS_TABLE
-from tasks.errors import DatasetError, StorageError, TransientStorageError
-from tasks.storage import Location, is_transient
+from tasks.base.errors import DatasetError, StorageError, TransientStorageError
+from tasks.dataset.damage import report_damage
+from tasks.dataset.snapshot import StoredClip
+from tasks.dataset.tables import MASKS_TABLE
+from tasks.storage.location import Location
+from tasks.storage.retries import is_transient
 
 StoredRow = dict[str, Any]
 

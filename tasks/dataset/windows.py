@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from itertools import pairwise
 
-from tasks.dataset._snapshot import DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
+from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
 
 WINDOW_FRAMES = 80
 """Long enough for the teacher's background model, and short enough to spread a sample over many clips."""

@@ -18,15 +18,16 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tasks.dataset._delivery import FinishedShard
-from tasks.dataset._delivery import Outbox as Outbox
-from tasks.dataset._recipe import Recipe
-from tasks.dataset._schema import flow_column, frame_schema
-from tasks.dataset._snapshot import WrittenShard
-from tasks.dataset._tables import FRAMES_TABLE, MASKS_TABLE
-from tasks.errors import FootageError, StorageError
-from tasks.storage import TEMPORARY_SUFFIX, Location, hash_file, location
-from tasks.text import plural
+from tasks.base.errors import FootageError, StorageError
+from tasks.base.text import plural
+from tasks.dataset.delivery import FinishedShard, Outbox
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import flow_column, frame_schema
+from tasks.dataset.snapshot import WrittenShard
+from tasks.dataset.tables import FRAMES_TABLE, MASKS_TABLE
+from tasks.storage.hashing import hash_file
+from tasks.storage.links import TEMPORARY_SUFFIX
+from tasks.storage.location import Location, location
 
 MAX_SHARD_BYTES = 512 << 20
 """Longer clips are split into shards of about this size: larger shards read no faster, and upload less evenly."""

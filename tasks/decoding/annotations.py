@@ -24,9 +24,9 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageOps
 
+from tasks.base.errors import FootageError
+from tasks.base.limits import DecodeLimits
 from tasks.decoding.images import load_picture
-from tasks.errors import FootageError
-from tasks.limits import DecodeLimits
 
 Labels = NDArray[np.int32]
 Mask = NDArray[np.bool_]

@@ -18,10 +18,10 @@ from numpy.typing import NDArray
 from PIL import Image, ImageOps, ImageSequence
 from pillow_heif import register_heif_opener
 
-from tasks.decoding._profiles import in_srgb, srgb_transform
+from tasks.base.errors import FootageError
+from tasks.base.limits import DecodeLimits
 from tasks.decoding.checkerboard import Checkerboard
-from tasks.errors import FootageError
-from tasks.limits import DecodeLimits
+from tasks.decoding.profiles import in_srgb, srgb_transform
 
 register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
 

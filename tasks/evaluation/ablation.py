@@ -16,14 +16,17 @@ from pathlib import Path
 import yaml
 from pydantic import TypeAdapter
 
-from tasks.dataset import DatasetSnapshot, open_dataset, recipe_difference
-from tasks.errors import ConfigError
-from tasks.evaluation._evaluate import describe_model
-from tasks.evaluation._job import ClusteringBaseline
-from tasks.evaluation.benchmarks import check_annotations, open_benchmark
-from tasks.experiment import ExperimentConfig
-from tasks.storage import Location, location
-from tasks.training import default_training_id, generated_id
+from tasks.base.errors import ConfigError
+from tasks.dataset.catalog import open_dataset
+from tasks.dataset.recipe import recipe_difference
+from tasks.dataset.snapshot import DatasetSnapshot
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.evaluate import describe_model
+from tasks.evaluation.job import ClusteringBaseline
+from tasks.experiment.config import ExperimentConfig
+from tasks.storage.location import Location, location
+from tasks.training.driver.run import default_training_id, generated_id
 from tasks.weights.features import MergingFeatures
 
 GWM_PROCEDURE = (

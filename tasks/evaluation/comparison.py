@@ -10,11 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from model.metrics.video import PROTOCOLS
-from tasks.evaluation._scores import FOREGROUND_CHOICES
+from tasks.base.release import refuse_newer
+from tasks.base.text import plural
 from tasks.evaluation.ablation import AblationPlan, PlannedRow
-from tasks.release import refuse_newer
-from tasks.storage import location
-from tasks.text import plural
+from tasks.evaluation.scores import FOREGROUND_CHOICES
+from tasks.storage.location import location
 from tasks.visualisation.pages import render
 
 _FOREGROUND_PICTURE = "label-free foreground"

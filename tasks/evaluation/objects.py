@@ -10,18 +10,20 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from tasks.errors import FootageError
-from tasks.evaluation._davis17 import Davis17
-from tasks.evaluation._mot import MotChallenge
-from tasks.evaluation._object_benchmark import ObjectBenchmark, ObjectSummary
-from tasks.evaluation._report import supervision_notes, with_nulls
-from tasks.evaluation._youtube_vis import YouTubeVis
-from tasks.local_paths import without_folder
-from tasks.prediction import LoadedPredictor
-from tasks.release import stamped
-from tasks.segmentation import POSTER_FILE, SegmentProgress, segment
-from tasks.settings import Settings
-from tasks.storage import Location, location
+from tasks.base.errors import FootageError
+from tasks.base.local_paths import without_folder
+from tasks.base.release import stamped
+from tasks.base.settings import Settings
+from tasks.evaluation.davis17 import Davis17
+from tasks.evaluation.mot import MotChallenge
+from tasks.evaluation.object_benchmark import ObjectBenchmark, ObjectSummary
+from tasks.evaluation.report import supervision_notes, with_nulls
+from tasks.evaluation.youtube_vis import YouTubeVis
+from tasks.prediction.spec import LoadedPredictor
+from tasks.segmentation.results.result_folder import POSTER_FILE
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import segment
+from tasks.storage.location import Location, location
 from tasks.visualisation.pages import data_uri, render
 
 OBJECT_BENCHMARKS: dict[str, Callable[[str, Sequence[str] | None], ObjectBenchmark]] = {

@@ -24,14 +24,14 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from tasks.compute import prefetched
+from model.threads import prefetched
+from tasks.base.errors import DatasetError, FootageError, InputError
+from tasks.base.text import decode_text
 from tasks.decoding.annotations import WHITE, decode_labels
 from tasks.decoding.images import decode_image
-from tasks.errors import DatasetError, FootageError, InputError
-from tasks.evaluation.benchmarks._check import require_size
-from tasks.registry import load_model, read_description
-from tasks.storage import Location, location
-from tasks.text import decode_text
+from tasks.evaluation.benchmarks.check import require_size
+from tasks.registry.model_files import load_model, read_description
+from tasks.storage.location import Location, location
 
 NUM_CLASSES = 21
 NOT_ANNOTATED = 255

@@ -22,22 +22,15 @@ import numpy as np
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.foreground import (
-    ForegroundRule,
-    SegmentRoles,
-    choose_grouping,
-    count_merged,
-    count_roles,
-    group_mask,
-)
 from model.foreground.alignment import semantic_affinity, semantic_alignment
+from model.foreground.choose import ForegroundRule, SegmentRoles, choose_grouping, count_merged, count_roles, group_mask
 from model.foreground.merging import MergingName
 from model.metrics.video import region_similarity
-from tasks.dataset import open_dataset
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.registry import LoadedModel, load_model, publish_copy
-from tasks.storage import location
-from tasks.training import ClipProbe, probe_clips
+from tasks.registry.model_files import LoadedModel, load_model, publish_copy
+from tasks.storage.location import location
+from tasks.training.loop.roles import ClipProbe, probe_clips
 from tasks.weights.features import MergingFeatures, build_features
 
 NUM_SEGMENTS = "num_segments"

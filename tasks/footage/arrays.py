@@ -23,10 +23,10 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageSequence
 
+from tasks.base.errors import InputError
+from tasks.base.settings import Settings
 from tasks.decoding.checkerboard import Checkerboard
-from tasks.errors import InputError
-from tasks.footage._frames import FOLDER_FRAME_RATE
-from tasks.settings import Settings
+from tasks.footage.frames import FOLDER_FRAME_RATE
 
 Pixels = NDArray[np.uint8]
 

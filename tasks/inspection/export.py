@@ -11,7 +11,7 @@
 The masks of ``gwm segment-dataset`` go to ``00000.objects.png`` or the folder ``Objects``: 0 for the background, else
 the object's id.
 
-``yolo`` and ``coco``: a sample of the frames, labelled with those objects (``_detection.py``).
+``yolo`` and ``coco``: a sample of the frames, labelled with those objects (``detection.py``).
 
 Images and annotations are the stored bytes; optical flow is float32 in pixels. Exports are reproducible byte for byte.
 A resumed export skips finished tars and clips; ``gwm_export.json`` is written last.
@@ -34,16 +34,19 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.dataset import DatasetSnapshot, StoredClip, StoredShard, flow_column
+from tasks.base.errors import DatasetError, InputError, StorageError
+from tasks.base.local_paths import hide_path
+from tasks.base.release import VERSION, refuse_newer
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
 from tasks.dataset.rows import StoredRow, read_shard_rows
-from tasks.errors import DatasetError, InputError, StorageError
-from tasks.inspection._detection import DEFAULT_MAX_FRAMES, DETECTION_FORMATS, select_frames, write_detection
-from tasks.inspection._visit import Progress, no_progress, visit
-from tasks.local_paths import hide_path
-from tasks.release import VERSION, refuse_newer
-from tasks.storage import Location, hash_bytes, prove_writable
+from tasks.dataset.schema import flow_column
+from tasks.dataset.snapshot import DatasetSnapshot, StoredClip, StoredShard
+from tasks.inspection.detection import DEFAULT_MAX_FRAMES, DETECTION_FORMATS, select_frames, write_detection
+from tasks.inspection.visit import Progress, no_progress, visit
+from tasks.storage.checks import prove_writable
+from tasks.storage.hashing import hash_bytes
+from tasks.storage.location import Location
 
 DEFAULT_TAR_BYTES = 1_000_000_000
 """Size of a tar file: WebDataset's documentation recommends about a gigabyte."""

@@ -11,16 +11,18 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks import Image
-from tasks.dataset import DatasetSnapshot, StoredClip, flow_column, flow_frames
+from model.masks.shapes import Image
+from tasks.base.errors import DatasetError
+from tasks.base.local_paths import without_folder
+from tasks.base.text import clock_time
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
+from tasks.dataset.recipe import flow_frames
 from tasks.dataset.rows import read_rows, time_range
-from tasks.errors import DatasetError
-from tasks.inspection._visit import Progress, no_progress, visit
-from tasks.local_paths import without_folder
-from tasks.storage import Location
-from tasks.text import clock_time
+from tasks.dataset.schema import flow_column
+from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
+from tasks.inspection.visit import Progress, no_progress, visit
+from tasks.storage.location import Location
 from tasks.visualisation.pages import data_uri, render
 from tasks.visualisation.pictures import contact_sheet, flow_picture, flow_wheel, jpeg_bytes, objects_overlay, overlay
 

@@ -23,18 +23,22 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
-from tasks.dataset import DatasetPin, DatasetSnapshot, StoredClip, dataset_exists, open_dataset
+from tasks.base.errors import DatasetError, FootageError, GwmError, InputError, ModelNotFoundError, StorageError
+from tasks.base.local_paths import is_hidden
+from tasks.base.settings import Settings
+from tasks.base.text import clock_time, plural
+from tasks.dataset.catalog import dataset_exists, open_dataset
 from tasks.dataset.rows import read_rows
-from tasks.errors import DatasetError, FootageError, GwmError, InputError, ModelNotFoundError, StorageError
-from tasks.footage import check_source
-from tasks.local_paths import is_hidden
-from tasks.registry import ARTIFACT_NAME, Provenance, is_model, read_description, resolve_model, versions_of_run
-from tasks.segmentation import footage_of
+from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot, StoredClip
+from tasks.footage.identity import check_source
+from tasks.registry.model_files import Provenance, is_model, read_description
+from tasks.registry.registry import resolve_model
+from tasks.registry.runs import ARTIFACT_NAME
+from tasks.registry.versions import versions_of_run
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance, read_chunk
-from tasks.settings import Settings
-from tasks.storage import Location, location
-from tasks.text import clock_time, plural
-from tasks.weights import model_location
+from tasks.segmentation.results.relink import footage_of
+from tasks.storage.location import Location, location
+from tasks.weights.bundled import model_location
 
 LinkKind = Literal["mask", "frame", "footage", "model", "run", "dataset", "shard", "video", "source"]
 

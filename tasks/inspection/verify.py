@@ -19,17 +19,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from tasks.base.errors import GwmError, InputError
+from tasks.base.settings import Settings
 from tasks.compute.cluster import resources
-from tasks.compute.pool import PoolResult, pool_session, run_pool
-from tasks.dataset import DatasetSnapshot, StoredVideo
+from tasks.compute.pool import pool_session, run_pool
+from tasks.compute.scheduler import PoolResult
 from tasks.dataset.clips import read_clips
 from tasks.dataset.masks import read_masks
-from tasks.errors import GwmError, InputError
-from tasks.ingest import is_small_job, needs_of
-from tasks.inspection._rebuild import RebuildJob, RebuildWorker, VideoCheck, VideoToRebuild
-from tasks.inspection._shards import Problem, check_shards
-from tasks.inspection._visit import Progress, no_progress, visit
-from tasks.settings import Settings
+from tasks.dataset.snapshot import DatasetSnapshot, StoredVideo
+from tasks.ingest.worker import is_small_job, needs_of
+from tasks.inspection.rebuild import RebuildJob, RebuildWorker, VideoCheck, VideoToRebuild
+from tasks.inspection.shards import Problem, check_shards
+from tasks.inspection.visit import Progress, no_progress, visit
 
 _SAMPLE = re.compile(r"(?P<number>\d+(?:\.\d+)?)\s*(?P<percent>%?)")
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tasks.registry._runs import mlflow_client, mlflow_errors
-from tasks.registry._versions import CHAMPION, RegisteredModel, camera_model_name, find_alias, set_alias
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.base.settings import Settings
+from tasks.registry.runs import mlflow_client, mlflow_errors
+from tasks.registry.versions import CHAMPION, RegisteredModel, camera_model_name, find_alias, set_alias
+from tasks.storage.location import location
 
 if TYPE_CHECKING:
-    from tasks.registry._model_files import ModelFiles
+    from tasks.registry.model_files import ModelFiles
 
 CAMERAS = "cameras"
 """Alias of the latest champion that the gate has found no worse on streams than the cameras' model before it."""
@@ -27,8 +27,8 @@ def find_camera_model(settings: Settings, name: str) -> RegisteredModel | None:
 
     A champion that was trained for streams needs no alias, because it was compared on streams for its promotion.
     """
-    from tasks.registry._model_files import read_experiment  # imports torch
-    from tasks.registry._registry import resolve_model
+    from tasks.registry.model_files import read_experiment  # imports torch
+    from tasks.registry.registry import resolve_model
 
     if followed := find_alias(settings, name=name, alias=CAMERAS):
         return followed

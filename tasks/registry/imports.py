@@ -24,22 +24,25 @@ from pathlib import Path
 
 from torch import Tensor
 
-from model.methods import Method, build_method
+from model.methods import build_method
+from model.methods.base import Method
 from model.methods.released import ReleasedModel, read_released
 from model.networks.pretrained import convert_backbone, recognise_backbone
 from model.weights import fit_state_dict, load_state_dict, save_state_dict, sha256_of
-from tasks.errors import ConfigError, InputError, WeightsError
-from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.registry._bundled import is_bundled
-from tasks.registry._code_version import code_version
-from tasks.registry._model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
-from tasks.registry._pyfunc import log_model
-from tasks.registry._registry import register_model, resolve_model
-from tasks.registry._runs import find_or_create_run, flatten
-from tasks.settings import Settings
-from tasks.storage import Location, location, partial_of
-from tasks.weights import IMPORTED_NAME, NAMED_WEIGHTS, LocalWeights, fetch_weights, imported_path
+from tasks.base.errors import ConfigError, InputError, WeightsError
+from tasks.base.settings import Settings
+from tasks.experiment.config import ExperimentConfig, resolve_experiment
+from tasks.registry.bundled import is_bundled
+from tasks.registry.code_version import code_version
+from tasks.registry.model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
+from tasks.registry.pyfunc import log_model
+from tasks.registry.registry import register_model, resolve_model
+from tasks.registry.runs import find_or_create_run, flatten
+from tasks.storage.downloads import partial_of
+from tasks.storage.location import Location, location
 from tasks.weights.backbones import Backbone, load_backbone
+from tasks.weights.catalogue import NAMED_WEIGHTS
+from tasks.weights.fetch import IMPORTED_NAME, LocalWeights, fetch_weights, imported_path
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -13,8 +13,3 @@ Subpackages, each of which may import those above it::
     prompted/      clicks that prompt SAM 2, and tracking of the prompted mask
     session/       open clips and their background threads
 """
-
-from tasks.review.corrections import edited_frames
-from tasks.review.session import Job, OpenClip, ReviewSession, display_stride, encode_runs
-
-__all__ = ["Job", "OpenClip", "ReviewSession", "display_stride", "edited_frames", "encode_runs"]

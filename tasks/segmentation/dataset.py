@@ -12,8 +12,12 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from model.video import FramePrediction, presets
-from tasks.dataset import ClipKey, DatasetPin, DatasetSnapshot, StoredClip, open_dataset
+from model.video import presets
+from model.video.predictor import FramePrediction
+from tasks.base.errors import DatasetError, GwmError, WeightsError
+from tasks.base.release import RELEASE
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import (
     ClipMasks,
@@ -26,25 +30,20 @@ from tasks.dataset.masks import (
     write_masks,
 )
 from tasks.dataset.pseudo_labels import label_file
+from tasks.dataset.snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip
 from tasks.dataset.windows import Window, sample_windows
-from tasks.errors import DatasetError, GwmError, WeightsError
-from tasks.experiment import TeacherConfig
-from tasks.prediction import (
-    ChunkStore,
-    LoadedPredictor,
-    PredictorSpec,
-    chunk_store,
-    map_items,
-    predict_clip,
-    stored_clip,
-    storing_pseudo_labels,
-)
-from tasks.release import RELEASE
+from tasks.experiment.config import TeacherConfig
+from tasks.prediction.chunk_store import ChunkStore, chunk_store
+from tasks.prediction.clips import predict_clip, stored_clip
+from tasks.prediction.pseudo_labels import storing_pseudo_labels
+from tasks.prediction.spec import LoadedPredictor, PredictorSpec
+from tasks.prediction.workers import map_items
 from tasks.segmentation.mask_commits import MaskCommitter
-from tasks.segmentation.runs import Findings
-from tasks.settings import Settings
-from tasks.storage import is_transient, location, prove_writable, with_retries
-from tasks.training import TEACHERS, teacher_key
+from tasks.segmentation.runs.warnings import Findings
+from tasks.storage.checks import prove_writable
+from tasks.storage.location import location
+from tasks.storage.retries import is_transient, with_retries
+from tasks.training.data.teachers import TEACHERS, teacher_key
 
 PUBLISH_SECONDS = 30.0
 _HASH_DIGITS = 12

@@ -6,7 +6,7 @@ import time
 from concurrent.futures import Future, ThreadPoolExecutor
 
 from tasks.dataset.masks import WrittenMasks, publish_masks
-from tasks.storage import with_retries
+from tasks.storage.retries import with_retries
 
 _MAX_TIME_FRACTION = 0.1  # spent on commits, each of which reads the log of the whole table
 

@@ -13,9 +13,10 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from model.masks import Ids, object_extents
-from tasks.errors import NewerReleaseError
-from tasks.release import stamped, unstamped
+from model.masks.ids import object_extents
+from model.masks.shapes import Ids
+from tasks.base.errors import NewerReleaseError
+from tasks.base.release import stamped, unstamped
 
 _FRAMES_FILE = ".frames.jsonl"
 """One line per frame: its timestamp, then the id and statistics of each object."""

@@ -15,8 +15,9 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
-from model.masks import Extent, Ids, object_extents
-from tasks.release import refuse_newer
+from model.masks.ids import Extent, object_extents
+from model.masks.shapes import Ids
+from tasks.base.release import refuse_newer
 from tasks.visualisation.pictures import palette_colour
 
 OBJECT_FOLDER = "objects"

@@ -5,7 +5,7 @@
     out/<clip>/provenance.json     the model, its training run, the footage and its hash
     out/<clip>/masks/NNNNN.png     the same plus the frame index, in a tEXt chunk named CHUNK
 
-Both name local files without their folders (``tasks/local_paths.py``), which parsing restores where it can.
+Both name local files without their folders (``tasks/base/local_paths.py``), which parsing restores where it can.
 A single PNG can therefore be traced after it was moved or renamed, unless a tool that rewrote it dropped the chunk.
 The record has no timestamp of its own, so the same footage and model give byte-identical files.
 """
@@ -17,13 +17,15 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
-from tasks.credentials import conceal, map_strings
+from tasks.base.credentials import conceal, map_strings
+from tasks.base.errors import InputError
+from tasks.base.local_paths import hide_path, restore_path
+from tasks.base.release import refuse_newer
 from tasks.decoding.images import load_picture
-from tasks.errors import InputError
-from tasks.footage import FootageItem, video_id
-from tasks.local_paths import hide_path, restore_path
-from tasks.registry import LoadedModel, Provenance, code_version
-from tasks.release import refuse_newer
+from tasks.footage.identity import video_id
+from tasks.footage.search import FootageItem
+from tasks.registry.code_version import code_version
+from tasks.registry.model_files import LoadedModel, Provenance
 
 PROVENANCE_FILE = "provenance.json"
 CHUNK = "gwm"

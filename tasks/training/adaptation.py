@@ -21,18 +21,19 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from model.foreground import group_mask
-from model.methods import Method
+from model.foreground.choose import group_mask
+from model.methods.base import Method
 from model.objective import MaskTerm, Objective, TeacherMasks
-from model.optical_flow import OpticalFlowEstimator
+from model.optical_flow.estimator import OpticalFlowEstimator
 from model.types import FramePair
-from tasks.errors import DatasetError, InputError
-from tasks.experiment import OptimisationConfig
-from tasks.footage import DecodeOptions, FootageItem, iterate_frames, probe
-from tasks.registry import LoadedModel
-from tasks.text import plural
-from tasks.training.data import choose_pairs, clip_samples
-from tasks.training.loop import build_optimiser, learning_rate_at, train_step
+from tasks.base.errors import DatasetError, InputError
+from tasks.base.text import plural
+from tasks.experiment.config import OptimisationConfig
+from tasks.footage.frames import DecodeOptions, iterate_frames, probe
+from tasks.footage.search import FootageItem
+from tasks.registry.model_files import LoadedModel
+from tasks.training.data.clip_samples import choose_pairs, clip_samples
+from tasks.training.loop.step import build_optimiser, learning_rate_at, train_step
 
 NO_MOTION_PX = 0.1
 """Optical flow below this is estimator noise; in pixels of the downscaled frame."""

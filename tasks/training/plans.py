@@ -12,28 +12,29 @@ from typing import Any
 
 from torch import Tensor
 
-from model.methods import GwmCueConfig, Method, build_method
-from model.methods._internal import Detector, DetectorConfig
+from model.methods import build_method
+from model.methods.base import Method
+from model.methods.detector import Detector, DetectorConfig
+from model.methods.gwm_cue import GwmCueConfig
 from model.objective import FootageLabels, MaskTerm, MotionMasks, TeacherMasks
 from model.weights import load_state_dict
-from tasks.dataset import DatasetPin, open_dataset
+from tasks.base.errors import ConfigError
+from tasks.base.text import plural
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
+from tasks.dataset.snapshot import DatasetPin
 from tasks.dataset.windows import WindowSample
-from tasks.errors import ConfigError
-from tasks.experiment import ExperimentConfig
-from tasks.registry import ModelFiles, load_motion_model, read_model_files, realtime_files, same_architecture
-from tasks.text import plural
-from tasks.training.data import (
-    TEACHERS,
-    KeyframeReader,
-    PairReader,
-    labelled_windows,
-    open_pairs,
-    producer_key,
-    teacher_key,
-)
-from tasks.training.data._internal import NO_OBJECTS, DetectorRounds, Teachers, has_labels
-from tasks.weights import DETECTOR_NETWORK, GWM_MODEL
+from tasks.experiment.config import ExperimentConfig
+from tasks.registry.bundled import realtime_files
+from tasks.registry.model_files import ModelFiles, load_motion_model, read_model_files, same_architecture
+from tasks.training.data.keyframes import KeyframeReader
+from tasks.training.data.loader import PairReader
+from tasks.training.data.selection import labelled_windows
+from tasks.training.data.sources import open_pairs
+from tasks.training.data.teachers import TEACHERS, producer_key, teacher_key
+from tasks.training.detector.labels import Teachers
+from tasks.training.detector.rounds import NO_OBJECTS, DetectorRounds, has_labels
+from tasks.weights.bundled import DETECTOR_NETWORK, GWM_MODEL
 
 Pins = Sequence[DatasetPin]
 
@@ -55,7 +56,7 @@ class TrainingPlan:
     """Replaces ``pairs`` for a method that makes its own samples from runs of frames."""
     teacher: str | None = None
     """The preset whose pseudo-labels are stored before the training, for a sample of ``max_frames`` frames."""
-    _head_labels: str | None = None
+    head_labels: str | None = None
     """The key of pseudo-labels that replace the teacher's in the windows that have them."""
     max_frames: int = 0
     producer: str | None = None
@@ -72,11 +73,11 @@ class TrainingPlan:
     """Whether the first model of a name is rejected if it is worse than ``baseline``."""
     warning: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training will gain little on these datasets."""
-    _obstacle: Callable[[Pins], str | None] = lambda pins: None
+    obstacle: Callable[[Pins], str | None] = lambda pins: None
     """Returns why the training would fail on these datasets, once they have their pseudo-labels."""
 
     @property
-    def _splits(self) -> bool:
+    def splits(self) -> bool:
         """Whether the last fifth of each training window is held out."""
         return bool(self.producer) or self.experiment.method.predictor == "objects"
 
@@ -86,7 +87,7 @@ class TrainingPlan:
 
     def num_keyframes(self, pins: Pins) -> int:
         """Return the number of cached keyframes that are trained on."""
-        return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self._splits else 0
+        return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self.splits else 0
 
     def num_steps(self, pins: Pins) -> int:
         """Return the experiment's steps, or more if they grow with the footage. A larger batch needs fewer."""
@@ -116,7 +117,7 @@ def plan_training(
     plan = TrainingPlan(
         experiment=experiment,
         sample=sample,
-        _head_labels=head_labels,
+        head_labels=head_labels,
         pairs=lambda pins: open_pairs(pins, experiment.data),
         warning=lambda pins: _flow_warning(experiment, pins),
     )
@@ -149,7 +150,7 @@ def _detector(plan: TrainingPlan, config: DetectorConfig) -> TrainingPlan:
     _require_own_loss(plan.experiment, "detector")
     teacher = plan.experiment.teacher
     plan = replace(plan, teacher=teacher.preset, max_frames=teacher.max_frames, must_beat_no_model=True)
-    teachers = Teachers(teacher_key(teacher.preset), plan._head_labels)
+    teachers = Teachers(teacher_key(teacher.preset), plan.head_labels)
     if config.for_streams:
         plan = replace(plan, baseline=realtime_files)
 
@@ -160,7 +161,7 @@ def _detector(plan: TrainingPlan, config: DetectorConfig) -> TrainingPlan:
     def obstacle(pins: Pins) -> str | None:
         return None if has_labels(plan.windows(pins), teachers, config) else NO_OBJECTS
 
-    return replace(plan, episodes=rounds, _obstacle=obstacle, bundled=realtime_files, starting_state=_detector_state)
+    return replace(plan, episodes=rounds, obstacle=obstacle, bundled=realtime_files, starting_state=_detector_state)
 
 
 def _detector_state(method: Method, state: Mapping[str, Tensor]) -> Mapping[str, Tensor]:

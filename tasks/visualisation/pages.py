@@ -17,8 +17,8 @@ from typing import Any
 import jinja2
 from markupsafe import Markup
 
-from model.masks import Image
-from tasks.local_paths import without_folder
+from model.masks.shapes import Image
+from tasks.base.local_paths import without_folder
 from tasks.visualisation.pictures import jpeg_bytes, resized
 
 TEMPLATES = Path(__file__).parent / "templates"

@@ -12,8 +12,10 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks import MAX_8_BIT_ID, Extent, Ids, Image, halved, object_extents
-from tasks.errors import InputError
+from model.masks.ids import MAX_8_BIT_ID, Extent, object_extents
+from model.masks.resize import halved
+from model.masks.shapes import Ids, Image
+from tasks.base.errors import InputError
 
 FOREGROUND_COLOUR = (255, 72, 58)
 """Coral red: rare in natural backgrounds, and distinct from green, blue and grey."""

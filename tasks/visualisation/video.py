@@ -14,11 +14,11 @@ import cv2
 import numpy as np
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
-from model.masks import Image
-from tasks.decoding import AudioChunk
+from model.masks.shapes import Image
+from tasks.base.errors import InputError
+from tasks.decoding.channel import AudioChunk
 from tasks.decoding.colours import assumed_colours
-from tasks.errors import InputError
-from tasks.visualisation._audio_track import AudioTrack
+from tasks.visualisation.audio_track import AudioTrack
 
 _TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames per second, and at 1000/1001 of them
 _NTSC = Fraction(1000, 1001)

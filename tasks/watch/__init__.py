@@ -6,27 +6,7 @@
         for event in watcher.events():
             ...
 
-Each camera is a thread (``_camera``) that reads a sandboxed decoder, runs ``model.video.Stream`` and turns its tracks
-into events (``_tracks``). The threads run in this process or in Ray actors (``_workers``), and only send reports. The
-``Watcher`` alone writes files (``_store``), so the workers need no shared disk.
+Each camera is a thread (``camera.py``) that reads a sandboxed decoder, runs ``Stream`` and turns its tracks
+into events (``tracks.py``). The threads run in this process or in Ray actors (``workers.py``), and only send reports.
+The ``Watcher`` alone writes files (``store.py``), so the workers need no shared disk.
 """
-
-from tasks.watch._options import WatchOptions
-from tasks.watch._records import Crossing, Event, Status
-from tasks.watch._regions import Regions, validated
-from tasks.watch._sources import Camera, find_cameras
-from tasks.watch._store import EventStore
-from tasks.watch._watcher import Watcher
-
-__all__ = [
-    "Camera",
-    "Crossing",
-    "Event",
-    "EventStore",
-    "Regions",
-    "Status",
-    "WatchOptions",
-    "Watcher",
-    "find_cameras",
-    "validated",
-]

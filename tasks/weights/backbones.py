@@ -9,9 +9,9 @@ from torch import Tensor
 
 from model.networks.pretrained import convert_backbone
 from model.weights import load_state_dict
-from tasks.errors import WeightsError
-from tasks.storage import OnBytes
-from tasks.weights._fetch import fetch_weights
+from tasks.base.errors import WeightsError
+from tasks.storage.downloads import OnBytes
+from tasks.weights.fetch import fetch_weights
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -34,7 +34,7 @@ def load_backbone(
     """Fetch, read and convert a backbone.
 
     Args:
-        reference: a name, a path or a URI (see ``_fetch.py``).
+        reference: a name, a path or a URI (see ``fetch.py``).
         networks: the allowed architectures; empty allows any.
         on_bytes: receives the download progress.
 

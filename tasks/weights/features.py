@@ -10,7 +10,7 @@ from torch import Tensor
 
 from model.foreground.features import FEATURE_NAMES as FEATURE_NAMES
 from model.foreground.features import FeatureSource, feature_source
-from tasks.credentials import conceal
+from tasks.base.credentials import conceal
 from tasks.weights.backbones import load_backbone
 
 _DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 from model.errors import InputError, WeightsError
-from model.optical_flow import GAP_PRESETS, OpticalFlowEstimator
 from model.optical_flow.dis import DisEstimator
-from tasks.ingest_options import EstimatorName
-from tasks.weights._catalogue import NAMED_WEIGHTS, names_for
-from tasks.weights._fetch import fetch_weights
+from model.optical_flow.estimator import GAP_PRESETS, OpticalFlowEstimator
+from tasks.base.options import EstimatorName
+from tasks.weights.catalogue import NAMED_WEIGHTS, names_for
+from tasks.weights.fetch import fetch_weights
 
 DEFAULT_WEIGHTS = {"raft-large": "raft-large-c-t-v1", "raft-small": "raft-small-c-t-v1"}
 """torchvision's ports of the authors' checkpoints, trained on FlyingChairs and FlyingThings. GWM computed its optical

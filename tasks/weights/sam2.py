@@ -7,12 +7,13 @@ from pathlib import Path
 
 import torch
 
-from model.sam2 import Sam2
+from model.sam2.network import Sam2
 from model.weights import load_state_dict
-from tasks.compute import select_device
-from tasks.settings import Settings
-from tasks.storage import OnBytes
-from tasks.weights import CLICK_WEIGHTS, fetch_weights
+from tasks.base.settings import Settings
+from tasks.compute.devices import select_device
+from tasks.storage.downloads import OnBytes
+from tasks.weights.catalogue import CLICK_WEIGHTS
+from tasks.weights.fetch import fetch_weights
 
 
 @lru_cache(1)

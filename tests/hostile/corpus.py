@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from tasks.errors import RejectionReason
+from tasks.base.errors import RejectionReason
 from tests.hostile import bytes_of
 from tests.hostile.files import (
     NUM_FRAMES,

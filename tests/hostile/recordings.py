@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tasks.errors import RejectionReason
+from tasks.base.errors import RejectionReason
 from tests import raw_streams
 from tests.hostile import bytes_of
 from tests.hostile.files import NUM_FRAMES, different_frames

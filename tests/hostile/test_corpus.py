@@ -10,11 +10,12 @@ from pathlib import Path
 import av
 import pytest
 
+from tasks.base.errors import Rejection, printable
+from tasks.base.limits import DecodeLimits
 from tasks.dataset.rejections import read_rejected, record_rejected
-from tasks.errors import Rejection, printable
-from tasks.footage._files import storable
-from tasks.ingest import IngestJob, IngestWorker, prepare_ingest
-from tasks.limits import DecodeLimits
+from tasks.footage.files import storable
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.worker import IngestJob, IngestWorker
 from tests.hostile.corpus import MAX_FRAMES, Case, make_corpus
 from tests.hostile.watch import Watch
 from tests.tasks.support.small_footage import RECIPE

@@ -11,8 +11,8 @@ import torch
 
 from model.errors import InputError
 from model.fitting import LightAdamW, seeded
-from model.video._masks import otsu_threshold, recentre
 from model.video.cues.colour import ColourNetwork, ColourSelfTraining
+from model.video.masks import otsu_threshold, recentre
 
 
 @pytest.mark.slow

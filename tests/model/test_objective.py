@@ -7,7 +7,8 @@ import torch
 from jaxtyping import Num
 from torch import Tensor
 
-from model.methods import MethodConfig, build_method
+from model.methods import build_method
+from model.methods.base import MethodConfig
 from model.objective import MotionMasks, Objective, _crop
 from model.types import Segmentation
 from tests.model.test_refinement import CONFIGS, textured_pair

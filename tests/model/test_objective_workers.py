@@ -4,7 +4,8 @@ import pytest
 import torch
 
 from model import objective
-from model.methods import GwmConfig, Method
+from model.methods.base import Method
+from model.methods.gwm import GwmConfig
 from model.objective import Objective, TeacherMasks
 from model.types import LossTerms
 

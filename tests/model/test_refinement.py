@@ -10,8 +10,9 @@ from torch import Tensor, nn
 
 from model.errors import InputError
 from model.foreground.features import colour_features
-from model.methods import Method, MethodConfig, build_method
+from model.methods import build_method
 from model.methods.amd import AmdConfig
+from model.methods.base import Method, MethodConfig
 from model.methods.gwm import GwmConfig
 from model.methods.imas import ImasConfig
 from model.refinement import FOREGROUND, Refinement, RefinementConfig, asymmetric_loss

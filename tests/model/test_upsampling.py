@@ -6,7 +6,8 @@ import cv2
 import numpy as np
 import pytest
 
-from model.masks import paint_regions, regions_in, upsample_regions
+from model.masks.regions import regions_in
+from model.masks.upsampling import paint_regions, upsample_regions
 
 
 @pytest.mark.parametrize("size", [(97, 203), (40, 64), (270, 480), (27, 43)])

@@ -38,7 +38,7 @@ def prefect_server() -> Iterator[None]:
 @pytest.fixture(scope="session")
 def rendered(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Two short rendered clips with their masks, as the demo has them."""
-    from tasks.footage.rendering import render_footage
+    from tasks.synthetic.footage import render_footage
 
     folder = tmp_path_factory.mktemp("rendered")
     render_footage(folder, num_clips=2, num_frames=6, size=(64, 112))

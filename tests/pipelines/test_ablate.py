@@ -12,9 +12,9 @@ import typer
 from pipelines.ablate import ablate_gwm
 from pipelines.commands.ablate import pairs
 from pipelines.compare import SMALL_PRESETS, compare_methods, preset_of, short_name, steps_within
-from pipelines.runtime import EXPERIMENTS
-from tasks.errors import AblationError, ConfigError
-from tasks.experiment import load_experiment
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.errors import AblationError, ConfigError
+from tasks.experiment.config import load_experiment
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import write_dataset
 

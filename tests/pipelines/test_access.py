@@ -26,19 +26,14 @@ from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
 from pipelines.cli import app
-from pipelines.runtime import (
-    ConsoleProgress,
-    password_file,
-    prepare_environment,
-    publish_facts,
-    servers,
-    tidy_refusals,
-    write_client_script,
-)
-from pipelines.runtime._guard import has_password, is_foreign
-from pipelines.runtime._password import read_password
-from tasks.errors import ConfigError, ServiceError, StorageError
-from tasks.settings import Settings
+from pipelines.runtime import servers
+from pipelines.runtime.environment import prepare_environment
+from pipelines.runtime.guard import has_password, is_foreign
+from pipelines.runtime.password import password_file, read_password, write_client_script
+from pipelines.runtime.progress import ConsoleProgress, publish_facts
+from pipelines.runtime.refusals import tidy_refusals
+from tasks.base.errors import ConfigError, ServiceError, StorageError
+from tasks.base.settings import Settings
 from tests.architecture import ROOT
 from tests.browser import chromium
 from tests.pipelines.test_servers import SLEEP, free_port, is_running
@@ -227,8 +222,8 @@ def test_a_mistyped_argument_leaves_no_flow_run_but_a_failure_after_some_work_do
 
 def test_a_result_is_logged_with_one_fact_to_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
     logged: list[str] = []
-    monkeypatch.setattr("pipelines.runtime._progress.log_step", logged.append)
-    monkeypatch.setattr("pipelines.runtime._progress._attach", lambda *_: None)
+    monkeypatch.setattr("pipelines.runtime.progress.log_step", logged.append)
+    monkeypatch.setattr("pipelines.runtime.progress._attach", lambda *_: None)
     publish_facts({"registered": "models:/gwm/1", "warning": None, "decision": "promoted"}, key="a", description="Done")
     assert logged == ["Done\nregistered: models:/gwm/1\ndecision: promoted"]
 
@@ -240,7 +235,7 @@ from prefect import flow
 from prefect.client.orchestration import get_client
 import pipelines.runtime
 from tasks.compute.cluster import ray_session
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 
 @ray.remote
 class Stubborn:

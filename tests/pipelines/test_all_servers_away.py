@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from pipelines.runtime import EXPERIMENTS, environment_defaults, load_settings, servers
-from tasks.dataset import open_dataset
-from tasks.experiment import load_experiment
-from tasks.registry._runs import mlflow_client
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.training import train
+from pipelines.runtime import servers
+from pipelines.runtime.environment import EXPERIMENTS, environment_defaults, load_settings
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
+from tasks.experiment.config import load_experiment
+from tasks.registry.runs import mlflow_client
+from tasks.storage.location import location
+from tasks.training.driver.train import train
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port, log_in
 from tests.s3_server import S3Server
@@ -32,7 +33,7 @@ OVERRIDES = ["data.gaps=[1,-1]", "optimisation.num_steps=12"]
 WORK = """
 import sys
 from pipelines import _training_steps as steps, ingest, train
-from tasks.ingest._publisher import Publisher
+from tasks.ingest.publisher import Publisher
 
 def say(word):
     print(word, flush=True)

@@ -13,7 +13,7 @@ from prefect.client.orchestration import get_client
 from prefect.settings import PREFECT_API_URL
 
 from pipelines.ingest import ingest_footage
-from tasks.dataset import open_dataset
+from tasks.dataset.catalog import open_dataset
 from tests.architecture import ROOT
 from tests.startup import python_path
 from tests.tasks.support.small_footage import write_clip
@@ -22,8 +22,8 @@ NUM_CLIPS = 3
 FLOW_RUN = """
 import sys, time
 from pipelines.ingest import ingest_footage
-from tasks.ingest._publisher import Publisher
-from tasks.ingest_options import IngestPolicy
+from tasks.ingest.publisher import Publisher
+from tasks.base.options import IngestPolicy
 
 def stop_after_the_first_batch(publisher, publish=Publisher.publish):
     publish(publisher)

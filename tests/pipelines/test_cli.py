@@ -16,10 +16,10 @@ from pipelines.cli import app
 from pipelines.commands.json_output import with_json_value
 from pipelines.commands.models import split
 from pipelines.commands.tables import print_facts
+from tasks.base.errors import Rejection
+from tasks.base.settings import Settings
 from tasks.dataset.rejections import record_rejected
-from tasks.errors import Rejection
-from tasks.registry import find_or_create_run
-from tasks.settings import Settings
+from tasks.registry.runs import find_or_create_run
 from tests.architecture import ROOT
 from tests.tasks.support.training_data import write_dataset
 

@@ -6,12 +6,14 @@ import shutil
 import pytest
 
 from pipelines.retrain import retrain_on_new_footage
-from pipelines.runtime import load_settings
+from pipelines.runtime.environment import load_settings
 from pipelines.train import train_gwm
-from tasks.errors import WeightsError
-from tasks.promotion import Decision, roll_back
-from tasks.registry import find_version, resolve_model
-from tasks.storage import location
+from tasks.base.errors import WeightsError
+from tasks.promotion.evidence import Decision
+from tasks.promotion.ledger import roll_back
+from tasks.registry.registry import resolve_model
+from tasks.registry.versions import find_version
+from tasks.storage.location import location
 from tests.tasks.support.training_data import write_dataset
 
 pytestmark = [pytest.mark.minutes(cpu=0.5), pytest.mark.usefixtures("prefect_server")]
@@ -24,7 +26,7 @@ SHORT = ["data.gaps=[1,-1]", "optimisation.num_steps=2"]
 def _every_model_wins(tmp_path, monkeypatch):
     monkeypatch.setenv("GWM_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("GWM_TRAIN_WORKERS", "0")
-    monkeypatch.setattr("tasks.promotion._ledger.decide", lambda *_: Decision(promote=True, reason="any"))
+    monkeypatch.setattr("tasks.promotion.ledger.decide", lambda *_: Decision(promote=True, reason="any"))
 
 
 def champions_folder():

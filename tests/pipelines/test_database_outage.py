@@ -9,10 +9,11 @@ import psutil
 import pytest
 from prefect.client.orchestration import SyncPrefectClient
 
-from pipelines.runtime import deploy, environment_defaults, load_settings, servers
-from tasks.registry._runs import mlflow_client
-from tasks.training import train
-from tasks.training.state import _mlflow
+from pipelines.runtime import deploy, servers
+from pipelines.runtime.environment import environment_defaults, load_settings
+from tasks.registry.runs import mlflow_client
+from tasks.training.driver.train import train
+from tasks.training.state import mlflow
 from tests import postgres
 from tests.architecture import ROOT
 from tests.pipelines.test_deployments import DEPLOYMENTS
@@ -102,7 +103,7 @@ def test_flows_and_their_worker_outlast_it(tmp_path, monkeypatch):
 
 @pytest.mark.minutes(cpu=1)
 def test_a_training_outlasts_it_and_mlflow_has_all_of_it_in_the_end(tmp_path, monkeypatch):
-    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
+    monkeypatch.setattr(mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
     log_in(load_settings(), monkeypatch)
     port = free_port()
     url = f"http://127.0.0.1:{free_port()}"

@@ -8,8 +8,9 @@ import pytest
 from typer.testing import CliRunner
 
 from pipelines.cli import app
-from pipelines.runtime import load_settings
-from tasks.registry import find_or_create_run, register_model
+from pipelines.runtime.environment import load_settings
+from tasks.registry.registry import register_model
+from tasks.registry.runs import find_or_create_run
 
 
 def run(*arguments: str) -> str:
@@ -19,7 +20,7 @@ def run(*arguments: str) -> str:
 
 @pytest.mark.slow
 def test_people_overrule_and_see_why(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)  # the versions have no files
+    monkeypatch.setattr("tasks.registry.registry.find_damage", lambda *_: None)  # the versions have no files
     for name in ("first", "second"):
         made = find_or_create_run(load_settings(), name, tags={}, params={})
         register_model(load_settings(), name="owls", run_id=made.run_id)

@@ -12,36 +12,36 @@ import torch
 
 import gwm
 from model.methods import build_method
-from model.video import ChunkResult, Pipeline, PredictorConfig, ProbabilitySpool
+from model.video.chunk import ChunkResult, Pipeline
+from model.video.config import PredictorConfig
+from model.video.spool import ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 from model.weights import fit_state_dict, load_state_dict
-from pipelines._resolve import resolve
 from pipelines.request import Retraining, TrainingRequest
-from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.resolve import resolve
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import refine_model, train_gwm
-from tasks.dataset import open_dataset, publish
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.keyframes import evict
-from tasks.distillation import label_datasets
-from tasks.errors import ConfigError, DatasetError
-from tasks.experiment import load_experiment
-from tasks.prediction import PredictorSpec
-from tasks.promotion import apply_gate
-from tasks.registry import find_version, read_model_files, register_model
+from tasks.dataset.publish import publish
+from tasks.experiment.config import load_experiment
+from tasks.labelling.cache import label_datasets
+from tasks.prediction.spec import PredictorSpec
+from tasks.promotion.ledger import apply_gate
+from tasks.registry.model_files import read_model_files
+from tasks.registry.registry import register_model
+from tasks.registry.versions import find_version
 from tasks.segmentation.dataset import segment_dataset
-from tasks.storage import location
-from tasks.training import (
-    TEACHERS,
-    RunFolder,
-    Training,
-    can_fine_tune,
-    held_out,
-    plan_training,
-    plans,
-    teacher_key,
-    train,
-)
-from tasks.training._internal import hold_out, inherited_overrides
-from tasks.weights import GWM_MODEL
+from tasks.storage.location import location
+from tasks.training import plans
+from tasks.training.data.selection import held_out
+from tasks.training.data.teachers import TEACHERS, teacher_key
+from tasks.training.driver.continuation import can_fine_tune, hold_out, inherited_overrides
+from tasks.training.driver.train import train
+from tasks.training.plans import plan_training
+from tasks.training.state.run_folder import RunFolder, Training
+from tasks.weights.bundled import GWM_MODEL
 from tests.tasks.promotion.test_decide import gains
 from tests.tasks.support.checkpoints import save_small_vit
 from tests.tasks.support.training_data import square_of, textured_frame, write_clip, write_dataset

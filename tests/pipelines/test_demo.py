@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 
 
 @pytest.mark.minutes(cpu=5)

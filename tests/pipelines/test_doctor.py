@@ -12,9 +12,10 @@ from typer.testing import CliRunner
 
 from pipelines.cli import app
 from pipelines.runtime import doctor
-from tasks.settings import Settings
-from tasks.storage import Location, location
-from tasks.weights import THINGS_FEATURES, cached_file
+from tasks.base.settings import Settings
+from tasks.storage.location import Location, location
+from tasks.weights.catalogue import THINGS_FEATURES
+from tasks.weights.fetch import cached_file
 from tests.tasks.compute.test_devices import break_cuda_driver
 
 

@@ -13,21 +13,21 @@ from prefect.client.orchestration import get_client
 from prefect.client.schemas.filters import ArtifactFilter, ArtifactFilterKey
 from typer.testing import CliRunner
 
-from pipelines._training_steps import find_champion
 from pipelines.cli import app
 from pipelines.evaluate import evaluate_model
 from pipelines.ingest import ingest_footage
-from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.segment import segment_footage
 from pipelines.train import refine_model, train_gwm
-from tasks.dataset import open_dataset
+from pipelines.training_steps import find_champion
+from tasks.base.errors import ConfigError, ErrorBudgetError, InputError, ModelNotFoundError
+from tasks.base.options import IngestPolicy
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.rejections import read_rejected
-from tasks.errors import ConfigError, ErrorBudgetError, InputError, ModelNotFoundError
-from tasks.experiment import available_presets, load_experiment
-from tasks.ingest_options import IngestPolicy
-from tasks.promotion import promote, read_decisions
-from tasks.review import OpenClip
-from tasks.storage import hash_bytes
+from tasks.experiment.config import available_presets, load_experiment
+from tasks.promotion.ledger import promote, read_decisions
+from tasks.review.session.open_clip import OpenClip
+from tasks.storage.hashing import hash_bytes
 from tests.pipelines.test_drift import events_about
 from tests.tasks.support.two_squares import segmented, write_video
 

@@ -12,12 +12,12 @@ import pytest
 from prefect import Flow, Task, get_client, task
 
 import pipelines
-from pipelines import _training_steps as steps
+from pipelines import training_steps as steps
 from pipelines.ingest import ingest_footage
 from pipelines.retrain import retrain_on_new_footage
-from pipelines.runtime import retried
+from pipelines.runtime.retries import retried
 from pipelines.train import train_gwm
-from tasks.errors import StorageError
+from tasks.base.errors import StorageError
 from tests.tasks.support.training_data import write_dataset
 
 SHORT = ["data.gaps=[1,-1]", "optimisation.num_steps=2"]

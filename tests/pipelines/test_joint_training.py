@@ -10,9 +10,9 @@ from typer.testing import CliRunner
 
 from pipelines import train as train_flow
 from pipelines.cli import app
-from tasks.errors import ConfigError, DatasetError
-from tasks.promotion import Verdict
-from tasks.training.driver._train import TrainingResult
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.promotion.verdict import Verdict
+from tasks.training.driver.train import TrainingResult
 from tests.tasks.support.training_data import write_dataset
 
 
@@ -73,9 +73,9 @@ def test_the_flow_pins_every_version_before_training(tmp_path: Path, monkeypatch
         )
 
     monkeypatch.setattr(
-        "pipelines._training_steps.judge_training", lambda *_, **__: Verdict(has_paid=True, sentence="", page="")
+        "pipelines.training_steps.judge_training", lambda *_, **__: Verdict(has_paid=True, sentence="", page="")
     )
-    monkeypatch.setattr("pipelines._training_steps.train_stages", record)
+    monkeypatch.setattr("pipelines.training_steps.train_stages", record)
     result = train_flow.train_gwm(first, "debug", joint=[second])
     assert calls == [(first, 0, [(second, 0)])]
     assert result["joint_datasets"] == f"{second} version 0"

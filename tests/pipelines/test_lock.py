@@ -11,7 +11,7 @@ from prefect.client.orchestration import get_client
 from prefect.concurrency.sync import concurrency
 from prefect.settings import PREFECT_API_URL, temporary_settings
 
-from pipelines.runtime import dataset_lock
+from pipelines.runtime.lock import dataset_lock
 
 
 def locked(dataset: Path) -> list[tuple[str, int]]:
@@ -44,8 +44,8 @@ def test_without_a_server_nothing_is_locked(tmp_path: Path) -> None:
 @pytest.mark.minutes
 @pytest.mark.usefixtures("prefect_server")
 def test_a_live_holder_is_waited_for_and_a_silent_one_is_not(tmp_path, monkeypatch, caplog) -> None:
-    monkeypatch.setattr("pipelines.runtime._lock.HEARTBEAT_SECONDS", 0.2)
-    monkeypatch.setattr("pipelines.runtime._lock.WAIT_SECONDS", 4.0)
+    monkeypatch.setattr("pipelines.runtime.lock.HEARTBEAT_SECONDS", 0.2)
+    monkeypatch.setattr("pipelines.runtime.lock.WAIT_SECONDS", 4.0)
 
     def write() -> None:
         with dataset_lock(str(tmp_path)):
@@ -56,12 +56,12 @@ def test_a_live_holder_is_waited_for_and_a_silent_one_is_not(tmp_path, monkeypat
         with pytest.raises(TimeoutError):
             second.result(timeout=10)
         # Prefect may delay the next request for the lock by more than 4 s, so the handover needs a longer wait.
-        monkeypatch.setattr("pipelines.runtime._lock.WAIT_SECONDS", 120.0)
+        monkeypatch.setattr("pipelines.runtime.lock.WAIT_SECONDS", 120.0)
         with pytest.raises(TimeoutError):
             second.result(timeout=4)
     assert "waiting for the flow run" in caplog.text
     assert "continuing without" not in caplog.text
-    monkeypatch.setattr("pipelines.runtime._lock.WAIT_SECONDS", 4.0)
+    monkeypatch.setattr("pipelines.runtime.lock.WAIT_SECONDS", 4.0)
     with concurrency(locked(tmp_path)[0][0]):
         write()
     assert "no heartbeat" in caplog.text

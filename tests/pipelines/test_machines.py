@@ -20,11 +20,12 @@ import psutil
 import pytest
 import requests
 
-from pipelines._priority import yield_cpus
-from pipelines.runtime import prepare_environment, servers
-from pipelines.runtime._temporary_server import require_readable_database
-from tasks.errors import ServiceError
-from tasks.settings import Settings
+from pipelines.priority import yield_cpus
+from pipelines.runtime import servers
+from pipelines.runtime.environment import prepare_environment
+from pipelines.runtime.temporary_server import require_readable_database
+from tasks.base.errors import ServiceError
+from tasks.base.settings import Settings
 from tests.architecture import ROOT
 
 
@@ -95,7 +96,7 @@ def write_database(folder: Path, revision: str) -> None:
 
 
 FLOW = """
-from pipelines._priority import yield_cpus
+from pipelines.priority import yield_cpus
 from pipelines.runtime import load_settings, prepare_environment
 prepare_environment(load_settings())
 from prefect import flow
@@ -201,7 +202,7 @@ def test_an_exit_handler_cannot_delay_the_end_after_sigterm() -> None:
 COMMAND_IN_A_FLOW = """
 import sys, time
 import gwm.__main__
-from pipelines._priority import yield_cpus
+from pipelines.priority import yield_cpus
 from pipelines.cli import app
 
 @app.command()

@@ -11,8 +11,8 @@ import gwm
 from model.video import presets
 from pipelines.commands.output import notable, segment
 from pipelines.masks import choose_predictor
-from tasks.errors import ConfigError, InputError
-from tasks.registry import MOTION_MODEL, THINGS_MODEL
+from tasks.base.errors import ConfigError, InputError
+from tasks.weights.bundled import MOTION_MODEL, THINGS_MODEL
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from model.metrics.video import region_similarity
 from pipelines.compare import compare_methods
 from pipelines.ingest import ingest_footage
-from tasks.footage.rendering import RenderedClip, render_footage
+from tasks.synthetic.footage import RenderedClip, render_footage
 from tests.decoded import frames_of
 
 SIZE = (128, 224)

@@ -9,7 +9,7 @@ import pytest
 from benchmarks.month import Truth, champion_gains, simulate
 from benchmarks.month_footage import Night, Upload
 from benchmarks.schedule import INGEST, RETRAIN
-from tasks.footage.rendering import render_footage
+from tasks.synthetic.footage import render_footage
 
 
 @pytest.mark.minutes(cpu=6)

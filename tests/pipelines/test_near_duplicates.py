@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from pipelines.cli import app
-from tasks.dataset import open_dataset
+from tasks.dataset.catalog import open_dataset
 from tests.tasks.ingest.test_near_duplicates import half, scene
 from tests.video_files import write_video
 

@@ -11,13 +11,13 @@ from torch.nn import functional as F
 
 from model.methods import METHODS
 from model.types import FramePair, LossTerms
-from model.video import PredictorConfig
+from model.video.config import PredictorConfig
 from pipelines.retrain import retrain_on_new_footage
-from pipelines.runtime import load_settings
+from pipelines.runtime.environment import load_settings
 from pipelines.train import train_gwm
-from tasks.dataset import publish
-from tasks.promotion import promote, read_decisions
-from tasks.training import TEACHERS
+from tasks.dataset.publish import publish
+from tasks.promotion.ledger import promote, read_decisions
+from tasks.training.data.teachers import TEACHERS
 from tests.pipelines.test_default_training import RedTeacher
 from tests.tasks.support.training_data import write_clip, write_dataset
 from tests.tasks.training.test_new_method import Colour, ToyConfig, experiment
@@ -38,7 +38,7 @@ def test_a_new_method_with_a_teacher_is_retrained_and_promoted(tmp_path: Path, m
     monkeypatch.setitem(METHODS, "colour", (ToyConfig, Taught))
     monkeypatch.setitem(TEACHERS, "red", PredictorConfig(name="red", pipeline=RedTeacher()))
     monkeypatch.setenv("GWM_INGEST_ACTORS", "0")  # no other process knows the method
-    monkeypatch.setattr("pipelines._resolve.EXPERIMENTS", tmp_path)
+    monkeypatch.setattr("pipelines.resolve.EXPERIMENTS", tmp_path)
     preset = experiment("colour", "teacher.preset=red", "teacher.mask_weight=1")
     (tmp_path / "toy.yaml").write_text(preset.model_dump_json(exclude={"name"}))
     dataset = write_dataset(tmp_path / "dataset", num_frames=(12,), gaps=(2,))

@@ -16,17 +16,19 @@ from prefect.settings import PREFECT_API_DATABASE_CONNECTION_URL, PREFECT_HOME
 
 from pipelines.evaluate import evaluate_model
 from pipelines.ingest import ingest_footage
-from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.segment import segment_footage
 from pipelines.train import train_gwm
-from tasks.dataset import open_dataset
-from tasks.experiment import load_experiment
-from tasks.ingest_options import RecipeRequest
-from tasks.inspection import trace
-from tasks.registry import WEIGHTS_FILE, find_version, read_description
-from tasks.storage import Location, location
-from tasks.training import TrainingProgress, train
-from tasks.weights import fetch_weights
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
+from tasks.experiment.config import load_experiment
+from tasks.inspection.trace import trace
+from tasks.registry.model_files import WEIGHTS_FILE, read_description
+from tasks.registry.versions import find_version
+from tasks.storage.location import Location, location
+from tasks.training.driver.train import train
+from tasks.training.state.run_folder import TrainingProgress
+from tasks.weights.fetch import fetch_weights
 
 NUM_STEPS = 24
 TRAINING = ["data.gaps=[1,-1]", f"optimisation.num_steps={NUM_STEPS}", "recording.checkpoint_every_steps=8"]

@@ -10,14 +10,14 @@ from prefect.client.orchestration import get_client
 from prefect.exceptions import PrefectHTTPStatusError
 from prefect.states import Completed
 
-from model.dense_crf import CRF_PRESETS
+from model.dense_crf.crf import CRF_PRESETS
 from pipelines.evaluate import evaluate_model
 from pipelines.ingest import ingest_footage
 from pipelines.retrain import retrain_on_new_footage
 from pipelines.runtime.parameters import CrfName
 from pipelines.segment import segment_footage
 from pipelines.train import train_gwm
-from tasks.ingest_options import EstimatorName
+from tasks.base.options import EstimatorName
 from tasks.weights.optical_flow import ESTIMATORS
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from pipelines.commands.rejected import describe_rejected
+from tasks.base.errors import Rejection, RejectionReason
 from tasks.dataset.rejections import record_rejected
-from tasks.errors import Rejection, RejectionReason
 
 
 def test_final_rejections_and_others_are_told_apart(tmp_path: Path) -> None:

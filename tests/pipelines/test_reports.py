@@ -17,10 +17,10 @@ from prefect.settings import PREFECT_API_URL, temporary_settings
 from prefect.states import Cancelled, Completed, Crashed, Failed, State
 
 from pipelines.ingest import add_unseen, ingest_footage
-from pipelines.runtime import Progress, dataset_lock, publish_table, read_pending_sources, retried
-from pipelines.runtime._progress import report, revive_if_crashed, wait_for
-from pipelines.runtime._retries import unseen_sources
-from tasks.errors import ConfigError, StorageError
+from pipelines.runtime.lock import dataset_lock
+from pipelines.runtime.progress import Progress, publish_table, report, revive_if_crashed, wait_for
+from pipelines.runtime.retries import read_pending_sources, retried, unseen_sources
+from tasks.base.errors import ConfigError, StorageError
 
 
 @pytest.fixture

@@ -13,18 +13,23 @@ from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
 from pipelines import request, retrain
-from pipelines._training_steps import emit_decision
-from pipelines.retrain import check_request, retrain_on_new_footage, training_id_prefix
-from pipelines.runtime import load_settings
+from pipelines.request import training_id_prefix
+from pipelines.retrain import check_request, retrain_on_new_footage
+from pipelines.runtime.environment import load_settings
 from pipelines.train import train_gwm
-from tasks.dataset import open_dataset, publish
-from tasks.errors import ConfigError, DatasetError
-from tasks.ingest import make_recipe
-from tasks.ingest_options import RecipeRequest
-from tasks.promotion import Decision, DecisionRecord, apply_decision, promote, read_decisions
-from tasks.registry import find_alias, find_version, open_run
-from tasks.training import TrainingRun
-from tasks.training.driver._train import _TRAINING_ID
+from pipelines.training_steps import emit_decision
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
+from tasks.dataset.publish import publish
+from tasks.ingest.recipes import make_recipe
+from tasks.promotion.evidence import Decision
+from tasks.promotion.ledger import apply_decision, promote, read_decisions
+from tasks.promotion.record import DecisionRecord
+from tasks.registry.runs import open_run
+from tasks.registry.versions import find_alias, find_version
+from tasks.training.driver.run import TrainingRun
+from tasks.training.driver.train import _TRAINING_ID
 from tests.architecture import ROOT
 from tests.tasks.support.local_server import LocalServer, local_server
 from tests.tasks.support.tiny_models import saved_model
@@ -115,7 +120,7 @@ def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) ->
 def test_a_challenger_starts_from_the_runner_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     champion, rejected = (saved_model(tmp_path / name) for name in ("champion", "rejected"))
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
-    monkeypatch.setattr("pipelines._resolve.runner_up", lambda *_: rejected)
+    monkeypatch.setattr("pipelines.resolve.runner_up", lambda *_: rejected)
     assert challenger_of(champion, dataset, ["method.base_channels=2"], "gwm_unet").initial_model == rejected
 
 
@@ -124,7 +129,7 @@ def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
-    monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings, method: "debug")
+    monkeypatch.setattr("pipelines.resolve.default_preset", lambda settings, method: "debug")
     result = train_gwm(write_dataset(tmp_path / "dataset", num_frames=(16,)), register_as="cats")
     assert "So segment without --model" in result["decision"]
     assert find_alias(load_settings(), name="cats", alias="champion") is None
@@ -136,14 +141,14 @@ def test_a_student_is_chosen_only_for_its_own_settings_or_for_watched_cameras(
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(24,))
     champion = saved_model(tmp_path / "champion")
-    monkeypatch.setattr("pipelines._resolve.default_preset", lambda settings, method="gwm": "debug")
+    monkeypatch.setattr("pipelines.resolve.default_preset", lambda settings, method="gwm": "debug")
     without_download = ["method.teacher=no-features"]
     assert challenger_of(None, dataset, without_download).stages[0].name == "realtime"
     assert challenger_of(None, dataset, ["method.base_channels=2"]).stages[0].name == "debug"
     assert challenger_of(None, dataset, []).stages[0].name == "debug"  # the tests switch DINOv2 off
-    monkeypatch.setattr("pipelines._resolve.is_teacher_available", lambda student: True)
+    monkeypatch.setattr("pipelines.resolve.is_teacher_available", lambda student: True)
     assert challenger_of(None, dataset, []).stages[0].name == "debug"
-    monkeypatch.setattr("pipelines._resolve.is_camera_sample", lambda source: True)
+    monkeypatch.setattr("pipelines.resolve.is_camera_sample", lambda source: True)
     assert challenger_of(None, dataset, []).stages[0].name == "realtime"
     assert challenger_of(champion, dataset, []).stages[0].name == "debug"
     needs_own = retrain.needs_camera_model.fn
@@ -216,7 +221,7 @@ def test_retraining_waits_for_footage_then_trains_decides_and_notifies(
 
 def test_only_a_retry_repeats_the_id_of_an_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ids = []
-    monkeypatch.setattr("pipelines._training_steps.emit_event", lambda *_, **fields: ids.append(fields["id"]))
+    monkeypatch.setattr("pipelines.training_steps.emit_event", lambda *_, **fields: ids.append(fields["id"]))
     first = decision_on(write_dataset(tmp_path / "dataset", num_frames=(4,)))
     stored = DecisionRecord.model_validate(first.stored())
     for record in (first, stored, first.model_copy(update={"time": first.time + timedelta(days=1)})):

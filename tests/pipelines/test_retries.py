@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from pipelines.runtime._retries import is_retryable
-from tasks.errors import FootageError, InputError, StorageError, WeightsError
+from pipelines.runtime.retries import is_retryable
+from tasks.base.errors import FootageError, InputError, StorageError, WeightsError
 
 
 def caused_by(error: Exception, cause: Exception) -> Exception:

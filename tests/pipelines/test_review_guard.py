@@ -13,8 +13,8 @@ from typer.testing import CliRunner
 
 from pipelines.cli import app
 from pipelines.loopback import single_use_address
-from pipelines.review import ReviewPage, review_page
-from tasks.errors import ServiceError
+from pipelines.review.server import ReviewPage, review_page
+from tasks.base.errors import ServiceError
 from tests.tasks.support.two_squares import segmented, write_video
 
 
@@ -94,9 +94,9 @@ def test_a_forwarded_port_is_admitted_but_no_other_host_or_origin(shown: ReviewP
         assert (status, b"Cross-site request refused" in said) == (403, True)
 
 
-@pytest.mark.parametrize("path", ["../_app.py", "..%2f_app.py", "%2e%2e/_app.py", "clips/0/..%2fresult.mp4"])
+@pytest.mark.parametrize("path", ["../app.py", "..%2f_app.py", "%2e%2e/app.py", "clips/0/..%2fresult.mp4"])
 def test_paths_stay_in_the_page(shown: ReviewPage, path: str) -> None:
-    """``_app.py`` lies beside the folder of the page's files."""
+    """``app.py`` lies beside the folder of the page's files."""
     status, said, _ = ask(shown, path)
     assert status in (400, 403, 404)
     assert b"build_app" not in said

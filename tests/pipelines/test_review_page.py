@@ -16,8 +16,8 @@ from playwright.sync_api import Browser, Page, expect
 
 import gwm
 from model.errors import WeightsError
-from pipelines.review import ReviewPage, review_page
-from tasks.local_paths import remember_paths
+from pipelines.review.server import ReviewPage, review_page
+from tasks.base.local_paths import remember_paths
 from tasks.visualisation.pictures import FOREGROUND_COLOUR
 from tasks.visualisation.video import VideoWriter
 from tests.browser import chromium, shows, until
@@ -105,7 +105,7 @@ def test_a_click_marks_what_is_missing_in_the_whole_clip(
 ) -> None:
     if by == "outline":
         request.getfixturevalue("sam2_weights")
-        monkeypatch.setattr("tasks.review.prompted._tracker._NUM_KEYFRAMES", 3)
+        monkeypatch.setattr("tasks.review.prompted.tracker._NUM_KEYFRAMES", 3)
     _, red, blue = pictures(NUM_FRAMES)
     assert overlap(masks(results), red) > 0.95
     left, top = blue_square(5)

@@ -16,19 +16,15 @@ from typer.testing import CliRunner
 
 from pipelines import demo
 from pipelines.cli import app
-from pipelines.runtime import (
-    ConsoleProgress,
-    _progress,
-    environment_defaults,
-    load_settings,
-    prepare_environment,
-    retried,
-    servers,
-)
-from tasks.compute import select_device
-from tasks.errors import ConfigError, StorageError
-from tasks.release import VERSION
-from tasks.settings import Settings
+from pipelines.runtime import progress as progress_module
+from pipelines.runtime import servers
+from pipelines.runtime.environment import environment_defaults, load_settings, prepare_environment
+from pipelines.runtime.progress import ConsoleProgress
+from pipelines.runtime.retries import retried
+from tasks.base.errors import ConfigError, StorageError
+from tasks.base.release import VERSION
+from tasks.base.settings import Settings
+from tasks.compute.devices import select_device
 from tests.architecture import ROOT
 
 ATTEMPTS: list[str] = []
@@ -126,7 +122,7 @@ def test_a_demanded_gpu_must_exist(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_pipe_gets_a_line_now_and_then(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     now = 0.0
-    monkeypatch.setattr(_progress, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(progress_module, "time", SimpleNamespace(monotonic=lambda: now))
     with ConsoleProgress("ingest") as progress:
         for done in range(1, 41):
             now = done

@@ -7,22 +7,25 @@ from pathlib import Path
 import pytest
 
 from pipelines import request, retrain
-from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
-from tasks.compute import select_device
-from tasks.dataset import open_dataset, publish
-from tasks.errors import ConfigError, StorageError, TrainingError
-from tasks.experiment import available_presets, load_experiment
-from tasks.footage import discover
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.training import RunFolder, TrainingProgress, default_training_id, train
-from tasks.training.state import Training
-from tasks.weights import NAMED_WEIGHTS, imported_path
+from tasks.base.errors import ConfigError, StorageError, TrainingError
+from tasks.base.settings import Settings
+from tasks.compute.devices import select_device
+from tasks.dataset.catalog import open_dataset
+from tasks.dataset.publish import publish
+from tasks.experiment.config import available_presets, load_experiment
+from tasks.footage.discovery import discover
+from tasks.storage.location import location
+from tasks.training.driver.run import default_training_id
+from tasks.training.driver.train import train
+from tasks.training.state.run_folder import RunFolder, Training, TrainingProgress
+from tasks.weights.catalogue import NAMED_WEIGHTS
+from tasks.weights.fetch import imported_path
 from tests.pipelines.test_retrain import decision_on
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
 
-LATEST_CHECKPOINT = "tasks.training.state._interrupted.latest_checkpoint"
+LATEST_CHECKPOINT = "tasks.training.state.interrupted.latest_checkpoint"
 SHORT = ["optimisation.num_steps=3", "recording.checkpoint_every_steps=1"]
 
 
@@ -98,8 +101,8 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
 ) -> None:
     decisions = []
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
-    monkeypatch.setattr("pipelines._resolve.read_decisions", lambda *_: decisions)
-    monkeypatch.setattr("pipelines._resolve.hold_out", lambda *_: [])
+    monkeypatch.setattr("pipelines.resolve.read_decisions", lambda *_: decisions)
+    monkeypatch.setattr("pipelines.resolve.hold_out", lambda *_: [])
     run = interrupt(grown, request.training_id_prefix("cats"))
     assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
     run.write("result", {})  # it was interrupted in the gate
@@ -146,10 +149,10 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
 
     events = []
     dataset = str(tmp_path / "dataset")
-    monkeypatch.setattr("pipelines._growth.emit_event", lambda name, **_: events.append(name))
-    monkeypatch.setattr("pipelines._training_steps._note", note)
+    monkeypatch.setattr("pipelines.growth.emit_event", lambda name, **_: events.append(name))
+    monkeypatch.setattr("pipelines.training_steps._note", note)
     first, second = (item.uri for item in discover([str(rendered / "footage")]).items)
-    monkeypatch.setattr("pipelines._resolve.hold_out", lambda *_: [])  # holds out no video
+    monkeypatch.setattr("pipelines.resolve.hold_out", lambda *_: [])  # holds out no video
     with pytest.raises(ConfigError, match="interrupted"):
         retrain.retrain_on_new_footage([first], dataset, "birds", "debug", SHORT)
     assert retrain.retrain_on_new_footage([second], dataset, "birds", "debug", SHORT)["dataset_version"] == 0

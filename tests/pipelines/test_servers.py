@@ -13,11 +13,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pipelines.runtime import default_preset, servers
-from pipelines.runtime._password import CLIENT_VARIABLES, MLFLOW_USER, read_password
-from tasks.errors import ServiceError, WeightsError
-from tasks.settings import Settings
-from tasks.storage import is_transient
+from pipelines.runtime import servers
+from pipelines.runtime.password import CLIENT_VARIABLES, MLFLOW_USER, read_password
+from pipelines.runtime.preset import default_preset
+from tasks.base.errors import ServiceError, WeightsError
+from tasks.base.settings import Settings
+from tasks.storage.retries import is_transient
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(600)"]
 # A server whose child ignores SIGTERM, as a Prefect worker does while flow runs are active.
@@ -104,7 +105,7 @@ def test_a_taken_port_is_an_error(settings: Settings, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("method", ["amd", "imas"])
 def test_each_method_has_a_default_preset_for_the_machine(method, settings, monkeypatch):
-    monkeypatch.setattr("tasks.weights.fetch_weights", lambda *_, **__: None)
+    monkeypatch.setattr("tasks.weights.fetch.fetch_weights", lambda *_, **__: None)
     cpu = settings.model_copy(update={"device": "cpu", "features": "auto"})
     assert default_preset(cpu, method) == f"{method}_dinov2"
     assert default_preset(cpu.model_copy(update={"features": settings.features}), method) == f"{method}_davis16"
@@ -117,7 +118,7 @@ def test_a_failed_download_does_not_change_the_default_training(
     def fail(*_: object, **__: object) -> None:
         raise WeightsError("can not download DINOv2") from ConnectionResetError()
 
-    monkeypatch.setattr("tasks.weights.fetch_weights", fail)
+    monkeypatch.setattr("tasks.weights.fetch.fetch_weights", fail)
     with pytest.raises(WeightsError, match="GWM_FEATURES=none") as failure:
         default_preset(settings.model_copy(update={"features": "auto"}))
     assert is_transient(failure.value)
@@ -132,7 +133,7 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     assert (settings.home_path / "footage").is_dir()
     assert places["GWM_EXPERIMENT"] == "auto"
     assert default_preset(cpu_only) == "gwm_unet_davis16"
-    monkeypatch.setattr("tasks.weights.fetch_weights", lambda *_, **__: None)  # they are here
+    monkeypatch.setattr("tasks.weights.fetch.fetch_weights", lambda *_, **__: None)  # they are here
     assert default_preset(cpu_only.model_copy(update={"features": "auto"})) == "gwm"
     monkeypatch.setenv("GWM_FOOTAGE", "s3://bucket/raw")
     monkeypatch.setenv("GWM_EXPERIMENT", "debug")

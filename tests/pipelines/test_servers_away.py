@@ -11,11 +11,13 @@ from typing import Any
 
 import pytest
 
-from pipelines.runtime import environment_defaults, load_settings, servers
-from tasks.dataset import open_dataset
-from tasks.registry._runs import mlflow_client
-from tasks.training import TrainingProgress, train
-from tasks.training.state import _mlflow
+from pipelines.runtime import servers
+from pipelines.runtime.environment import environment_defaults, load_settings
+from tasks.dataset.catalog import open_dataset
+from tasks.registry.runs import mlflow_client
+from tasks.training.driver.train import train
+from tasks.training.state import mlflow
+from tasks.training.state.run_folder import TrainingProgress
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port, log_in
 from tests.startup import python_path
@@ -27,8 +29,8 @@ NUM_CLIPS = 3
 FLOW_RUN = """
 import sys
 from pipelines.ingest import ingest_footage
-from tasks.ingest._publisher import Publisher
-from tasks.ingest_options import IngestPolicy
+from tasks.ingest.publisher import Publisher
+from tasks.base.options import IngestPolicy
 
 def wait_after_publishing(publisher, publish=Publisher.publish):
     publish(publisher)
@@ -88,7 +90,7 @@ def test_an_ingest_goes_on_without_prefect_and_ends_well_when_it_is_back(
 def test_a_training_goes_on_without_mlflow_which_has_all_of_it_in_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
+    monkeypatch.setattr(mlflow, "RETRY_FOR_SECONDS", servers.START_SECONDS)  # for a busy machine
     # 12 steps, a checkpoint every fourth
     dataset = write_dataset(tmp_path / "dataset")
     experiment = tiny_experiment()

@@ -5,11 +5,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pipelines import _training_steps as steps
+from pipelines import training_steps as steps
 from pipelines.retrain import retrain_on_new_footage
-from pipelines.runtime import load_settings
-from tasks.registry import list_models
-from tasks.training import RunFolder
+from pipelines.runtime.environment import load_settings
+from tasks.registry.versions import list_models
+from tasks.training.state.run_folder import RunFolder
 from tests.tasks.support.training_data import write_dataset
 
 pytestmark = pytest.mark.usefixtures("prefect_server")

@@ -14,10 +14,11 @@ from prefect.settings import PREFECT_API_URL, temporary_settings
 from typer.testing import CliRunner
 
 from pipelines.cli import app
-from pipelines.runtime import load_settings
+from pipelines.runtime.environment import load_settings
 from pipelines.runtime.status import read_status
-from tasks.promotion import promote
-from tasks.registry import find_or_create_run, register_model
+from tasks.promotion.ledger import promote
+from tasks.registry.registry import register_model
+from tasks.registry.runs import find_or_create_run
 from tests.tasks.support.training_data import write_dataset
 
 
@@ -33,7 +34,7 @@ def waits(dataset: str) -> None:
 
 @pytest.mark.usefixtures("prefect_server")
 def test_it_shows_runs_champions_and_datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)  # the versions have no files
+    monkeypatch.setattr("tasks.registry.registry.find_damage", lambda *_: None)  # the versions have no files
     settings = load_settings()
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4, 4))
     tags = {"gwm.dataset_uri": dataset, "gwm.dataset_version": 0}
@@ -90,7 +91,7 @@ assert not {"torch", "ray"} & set(sys.modules)
 
 @pytest.mark.slow
 def test_commands_that_only_read_import_neither_torch_nor_ray(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)  # the versions have no files
+    monkeypatch.setattr("tasks.registry.registry.find_damage", lambda *_: None)  # the versions have no files
     settings = load_settings()
     run = find_or_create_run(settings, "training", tags={}, params={})
     promote(register_model(settings, name="owls", run_id=run.run_id).reference, "better", settings)

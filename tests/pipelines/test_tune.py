@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from pipelines.tune import require_known, tune_model
-from tasks.errors import ConfigError
-from tasks.registry import load_model
+from tasks.base.errors import ConfigError
+from tasks.registry.model_files import load_model
 from tests.tasks.support.training_data import write_dataset
 
 

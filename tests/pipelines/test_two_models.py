@@ -6,19 +6,23 @@ import numpy as np
 import pytest
 
 import gwm
-from pipelines._resolve import resolve
 from pipelines.request import Retraining, TrainingRequest
-from pipelines.runtime import EXPERIMENTS, load_settings
+from pipelines.resolve import resolve
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
-from tasks.dataset import open_dataset
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.pseudo_labels import write_pseudo_labels
-from tasks.experiment import load_experiment
-from tasks.ingest_options import RecipeRequest
-from tasks.promotion import read_decisions
-from tasks.registry import list_models, load_model, open_run, read_description, resolve_model
-from tasks.storage import location
-from tasks.training import plan_training, teacher_key
-from tasks.weights import GWM_MODEL
+from tasks.experiment.config import load_experiment
+from tasks.promotion.ledger import read_decisions
+from tasks.registry.model_files import load_model, read_description
+from tasks.registry.registry import resolve_model
+from tasks.registry.runs import open_run
+from tasks.registry.versions import list_models
+from tasks.storage.location import location
+from tasks.training.data.teachers import teacher_key
+from tasks.training.plans import plan_training
+from tasks.weights.bundled import GWM_MODEL
 from tests.tasks.ingest.test_excerpts import ingest
 from tests.tasks.support import passing_ball
 from tests.tasks.support.training_data import write_dataset
@@ -33,8 +37,8 @@ def presets_of(dataset, champion=None, **fields):
 
 @pytest.mark.usefixtures("pretrained_weights")
 def test_both_are_trained_unless_the_request_fits_only_one(tmp_path, monkeypatch):
-    monkeypatch.setattr("pipelines._resolve.find_version", lambda *_: None)
-    monkeypatch.setattr("pipelines._resolve.is_no_model", lambda *_: False)
+    monkeypatch.setattr("pipelines.resolve.find_version", lambda *_: None)
+    monkeypatch.setattr("pipelines.resolve.is_no_model", lambda *_: False)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(4,))
     for fields, names in (
         ({}, ["gwm", "detector"]),
@@ -78,7 +82,7 @@ def labelled(folder, num_known, num_clips, speed_px=2.0):
 @pytest.mark.minutes(cpu=3)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, monkeypatch):
-    monkeypatch.setattr("tasks.promotion._choice.MIN_CLIPS", 2)
+    monkeypatch.setattr("tasks.promotion.choice.MIN_CLIPS", 2)
     dataset = labelled(tmp_path, num_known=2, num_clips=2)
     overrides = ["optimisation.num_steps=100", "optimisation.global_batch_size=4"]
     result = train_gwm(dataset, overrides=overrides, register_as="balls")

@@ -11,9 +11,11 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Page
 
-from pipelines.watch import watch_page
-from tasks.settings import Settings
-from tasks.watch import Watcher, WatchOptions, find_cameras
+from pipelines.watch.app import watch_page
+from tasks.base.settings import Settings
+from tasks.watch.options import WatchOptions
+from tasks.watch.sources import find_cameras
+from tasks.watch.watcher import Watcher
 from tests.browser import chromium, until
 from tests.rtsp_server import RtspServer
 from tests.tasks.support.passing_ball import frames, write, write_cameras
@@ -46,7 +48,7 @@ def draw(page: Page, button: str, name: str, points: list[tuple[float, float]]) 
 
 @pytest.mark.slow
 def test_draw_a_line_and_a_zone_then_filter_play_and_download(page: Page, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 0.5)
+    monkeypatch.setattr("tasks.watch.analysis._ROLL_SECONDS", 0.5)
     options = WatchOptions(out=tmp_path / "out")
     with RtspServer(tmp_path) as server, server.camera("public", write(tmp_path / "ball.mp4", frames(4))):
         cameras = find_cameras([str(write_cameras(tmp_path / "cameras.yaml", {HOSTILE: server.url("public")}))])

@@ -12,10 +12,11 @@ from typer.testing import CliRunner
 
 from model.weights import save_state_dict
 from pipelines.cli import app
-from pipelines.runtime import load_settings
-from tasks.promotion import read_decisions
-from tasks.registry import MOTION_MODEL
-from tasks.weights import NAMED_WEIGHTS, fetch_weights
+from pipelines.runtime.environment import load_settings
+from tasks.promotion.ledger import read_decisions
+from tasks.weights.bundled import MOTION_MODEL
+from tasks.weights.catalogue import NAMED_WEIGHTS
+from tasks.weights.fetch import fetch_weights
 from tests.tasks.support.checkpoints import dino_full, dino_state
 from tests.tasks.support.local_server import local_server
 

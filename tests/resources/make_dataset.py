@@ -17,11 +17,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from model.optical_flow.dis import DisEstimator
-from tasks.dataset import SCHEMA_VERSION, Recipe, WrittenShard, open_dataset, present_videos, publish
+from tasks.dataset.catalog import open_dataset, present_videos
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import WrittenShard
 from tasks.dataset.writer import VideoLabel, write_video
-from tasks.footage import Frame
-from tasks.ingest import frame_rows
-from tasks.storage import hash_bytes
+from tasks.footage.frames import Frame
+from tasks.ingest.rows import frame_rows
+from tasks.storage.hashing import hash_bytes
 
 HEIGHT = 32
 WIDTH = 48

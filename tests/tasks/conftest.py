@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tasks.evaluation.benchmarks import Benchmark, open_benchmark
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks.types import Benchmark
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model
 

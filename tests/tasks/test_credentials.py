@@ -8,10 +8,10 @@ import traceback
 
 import pytest
 
-from tasks.credentials import conceal, conceal_credentials, is_concealed, redact, redacted_errors, reveal
-from tasks.errors import StorageError
-from tasks.experiment import resolve_experiment
-from tasks.storage import fsspec_view
+from tasks.base.credentials import conceal, conceal_credentials, is_concealed, redact, redacted_errors, reveal
+from tasks.base.errors import StorageError
+from tasks.experiment.config import resolve_experiment
+from tasks.storage.filesystems import fsspec_view
 
 SECRET = [
     "rtsp://admin:hush1@camera.test:554/stream1",
@@ -120,7 +120,7 @@ def test_another_process_gets_secrets_from_a_pickle_or_the_variable(monkeypatch:
     assert "hush" not in experiment.model_dump_json()
     hidden = [conceal(uri) for uri in uris]
     sent = pickle.dumps((conceal(uris[0]), experiment))
-    monkeypatch.setattr("tasks.credentials._secrets", {})  # as in a new process
+    monkeypatch.setattr("tasks.base.credentials._secrets", {})  # as in a new process
     monkeypatch.setenv("GWM_SECRET_URIS", f"https://b.test/other?key=1 {uris[2]}")
     pickle.loads(sent)
     *known, unknown = map(reveal, hidden)

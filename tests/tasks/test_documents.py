@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pipelines.runtime import EXPERIMENTS
-from tasks.documents import load_json, load_yaml, read_json
-from tasks.errors import ConfigError, InputError
-from tasks.experiment import load_experiment
-from tasks.storage import location
-from tasks.watch import find_cameras
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.documents import load_json, load_yaml, read_json
+from tasks.base.errors import ConfigError, InputError
+from tasks.experiment.config import load_experiment
+from tasks.storage.location import location
+from tasks.watch.sources import find_cameras
 from tests.architecture import ROOT
 
 

@@ -9,9 +9,9 @@ import pytest
 import yaml
 from pydantic import ValidationError
 
-from tasks.errors import REJECTION_REASONS, ConfigError, FootageError
-from tasks.experiment import available_presets, load_experiment, resolve_experiment
-from tasks.settings import Settings
+from tasks.base.errors import REJECTION_REASONS, ConfigError, FootageError
+from tasks.base.settings import Settings
+from tasks.experiment.config import available_presets, load_experiment, resolve_experiment
 
 PRESETS = Path(__file__).resolve().parents[2] / "pipelines" / "experiments"
 

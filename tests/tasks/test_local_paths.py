@@ -7,10 +7,10 @@ import tempfile
 
 import pytest
 
-from tasks.errors import FootageError
-from tasks.local_paths import hide_path, remember_paths, restore_path, without_folders
-from tasks.segmentation import footage_of
+from tasks.base.errors import FootageError
+from tasks.base.local_paths import hide_path, remember_paths, restore_path, without_folders
 from tasks.segmentation.provenance import read_chunk
+from tasks.segmentation.results.relink import footage_of
 from tests.tasks.support.two_squares import segmented, write_video
 
 

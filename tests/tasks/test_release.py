@@ -8,7 +8,7 @@ from pathlib import Path
 
 from packaging.version import Version
 
-from tasks.release import RELEASE, _record_release, find_version
+from tasks.base.release import RELEASE, _record_release, find_version
 
 
 def git(folder: Path, *arguments: str) -> str:

@@ -12,21 +12,23 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import Image, Mask, components, resize_fast, resize_linear
+from model.masks.regions import components
+from model.masks.resize import resize_fast, resize_linear
+from model.masks.shapes import Image, Mask
 from model.masks.soft import resize_mask
 from model.networks.foreground_network import ForegroundNetwork
 from model.types import CLEAR_CHANGE
-from model.video._batching import in_parallel
-from model.video._cache import MeasurementCache, cached
-from model.video._change import changes
-from model.video._chunk import Chunk, ChunkMasks, OnProgress
-from model.video._spool import FrameSpool, ProbabilitySpool, packed_cells
 from model.video.background import estimate_background, evenly_spaced, is_featureless
+from model.video.batching import in_parallel
+from model.video.cache import MeasurementCache, cached
 from model.video.camera import CameraEstimation, CameraMotion, Stretch, aligned_samples
-from model.video.cues._passes import Found, Pass, mean_of
-from model.video.cues._plain_plate import unlike_plain_plate, with_plain_plate
+from model.video.change import changes
+from model.video.chunk import Chunk, ChunkMasks, OnProgress
+from model.video.cues.passes import Found, Pass, mean_of
+from model.video.cues.plain_plate import unlike_plain_plate, with_plain_plate
 from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.illumination import in_one_light
+from model.video.spool import FrameSpool, ProbabilitySpool, packed_cells
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
 _WARP_BLUR = 1.4  # objects must be so much larger to stand out against a plate that is warped in every frame
@@ -240,7 +242,7 @@ def _confirmed(soft: Float[Tensor, "h w"], evidence: Mask) -> Float[Tensor, "h w
     return soft * torch.from_numpy(is_kept[labels]).view(soft.shape)
 
 
-def _cached_masks(
+def cached_masks(
     cache: MeasurementCache | None, chunk: Chunk, inputs: tuple[object, ...], run: Callable[[], ChunkMasks | None]
 ) -> ChunkMasks | None:
     """Return a run of background subtraction on a chunk, which otherwise depends only on ``inputs``."""

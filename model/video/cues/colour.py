@@ -13,13 +13,14 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.fitting import fit, mask_loss, seeded
 from model.images import IMAGENET_MEAN, IMAGENET_STD, similar_size
-from model.masks import Image, downscale, resize_area
+from model.masks.resize import downscale, resize_area
+from model.masks.shapes import Image
 from model.masks.soft import resize_mask
 from model.networks.unet import BlockUNet
 from model.precision import computes_bfloat16
 from model.threads import mapped
-from model.video._chunk import OnProgress
-from model.video._masks import mask_area, motion_reliability, otsu_threshold, recentre
+from model.video.chunk import OnProgress
+from model.video.masks import mask_area, motion_reliability, otsu_threshold, recentre
 from model.video.refinement import CrfRefinement
 
 _SIZE_MULTIPLE = 32  # the U-Net downsamples five times

@@ -12,8 +12,8 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.video._flow import ChunkFlow
-from model.video._masks import Cue, logit_mean, recentre
+from model.video.flow import ChunkFlow
+from model.video.masks import Cue, logit_mean, recentre
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,13 +15,15 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.foreground import global_motion
-from model.masks import Image
+from model.foreground.saliency import global_motion
+from model.masks.shapes import Image
 from model.threads import prefetched
 from model.types import Segmentation
-from model.video._batching import on_device
-from model.video._chunk import MAX_BURST_FRAMES, Networks, Observer, frames_in
-from model.video._flow import (
+from model.video.batching import on_device
+from model.video.camera import CameraMotion
+from model.video.chunk import MAX_BURST_FRAMES, Networks, Observer, frames_in
+from model.video.cues.fusion import propagate_keyframes
+from model.video.flow import (
     ChunkFlow,
     FlowByGap,
     FlowConfig,
@@ -31,9 +33,7 @@ from model.video._flow import (
     flow_gap,
     flow_over,
 )
-from model.video._masks import mask_area
-from model.video.camera import CameraMotion
-from model.video.cues.fusion import propagate_keyframes
+from model.video.masks import mask_area
 
 _BATCH_SIZE = 32  # frames whose camera motion is fitted at once
 

@@ -15,17 +15,16 @@ from torch.nn import functional as F
 
 from model.errors import InputError
 from model.images import similar_size
-from model.masks import Image
+from model.masks.shapes import Image
 from model.masks.soft import WHOLE_FRAME, roi_slices
 from model.networks.dino_segmenter import PATCH_PX
-from model.video._batching import batch_size, batches, on_device
-from model.video._chunk import Chunk, Networks, OnProgress, frames_in
-from model.video._keyframes import Keyframes as Keyframes
-from model.video._keyframes import mean_of_heads
-from model.video._masks import Cue, logit_mean
-from model.video._roi import RoiSelection
-from model.video._tokens import segment_with_both
+from model.video.batching import batch_size, batches, on_device
+from model.video.chunk import Chunk, Networks, OnProgress, frames_in
 from model.video.cues.diffusion import FeatureDiffusion
+from model.video.keyframes import Keyframes, mean_of_heads
+from model.video.masks import Cue, logit_mean
+from model.video.roi import RoiSelection
+from model.video.tokens import segment_with_both
 
 _PATCH_PX = 14
 _MAX_OBJECTNESS = 0.93  # so that the absence of motion outvotes it, as on a parked car

@@ -12,7 +12,8 @@ import cv2
 import numpy as np
 from jaxtyping import Bool
 
-from model.masks import Ids, Image, regions_in
+from model.masks.regions import regions_in
+from model.masks.shapes import Ids, Image
 from model.video.registration import CameraStep, Grey, Homography, Points, grid_corners, transformed
 
 _NUM_SCENE_POINTS = 300

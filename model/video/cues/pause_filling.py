@@ -11,8 +11,8 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.video._chunk import Chunk, frames_in
-from model.video._masks import mask_area, motion_reliability
+from model.video.chunk import Chunk, frames_in
+from model.video.masks import mask_area, motion_reliability
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -12,12 +12,13 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import Image, resize_area
-from model.video._chunk import Chunk, Networks
-from model.video._masks import Cue, mask_area, motion_reliability, otsu_threshold, recentre
+from model.masks.resize import resize_area
+from model.masks.shapes import Image
 from model.video.background import VISIBLE_CHANGE, difference, match_exposure
+from model.video.chunk import Chunk, Networks
 from model.video.cues.fusion import propagate_keyframes
 from model.video.cues.objectness import ObjectnessPrior
+from model.video.masks import Cue, mask_area, motion_reliability, otsu_threshold, recentre
 
 _MIN_CHANGED_FRACTION = 0.25  # of an object's pixels; somebody who passes a parked car covers less of it
 

@@ -14,14 +14,16 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.foreground import ClipEvidence, ForegroundRule, Grouping, choose_grouping, count_merged, motion_saliency
-from model.masks import Image
+from model.foreground.choose import ForegroundRule, Grouping, choose_grouping, count_merged
+from model.foreground.evidence import ClipEvidence
+from model.foreground.saliency import motion_saliency
+from model.masks.shapes import Image
 from model.methods.base import AnySizeSegmenter
 from model.threads import prefetched
 from model.types import Segmentation
-from model.video._chunk import Networks, Observer
-from model.video._flow import ChunkFlow, FlowByGap, FlowConfig, FrameBatch, batches_with_flow
-from model.video._spool import ProbabilitySpool
+from model.video.chunk import Networks, Observer
+from model.video.flow import ChunkFlow, FlowByGap, FlowConfig, FrameBatch, batches_with_flow
+from model.video.spool import ProbabilitySpool
 
 logger = logging.getLogger(__name__)
 

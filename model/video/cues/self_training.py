@@ -12,10 +12,11 @@ from torch import Tensor, nn
 from model.fitting import fit, mask_loss, seeded
 from model.masks.soft import crop_mask
 from model.memory import return_free_memory
-from model.methods import ObjectnessHead
-from model.video._chunk import Chunk, Networks
-from model.video._masks import Cue, logit_mean
-from model.video.cues.objectness import Keyframes, ObjectnessPrior
+from model.methods.things import ObjectnessHead
+from model.video.chunk import Chunk, Networks
+from model.video.cues.objectness import ObjectnessPrior
+from model.video.keyframes import Keyframes
+from model.video.masks import Cue, logit_mean
 from model.video.refinement import LearnedRefinement, Refinement, refine_all
 
 

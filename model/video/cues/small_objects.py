@@ -13,11 +13,11 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import Region, regions_in
+from model.masks.regions import Region, regions_in
 from model.masks.soft import crop_mask
-from model.video._batching import in_parallel, on_device
-from model.video._chunk import Chunk, ChunkMasks, Networks, frames_in
+from model.video.batching import in_parallel, on_device
 from model.video.camera import CameraMotion
+from model.video.chunk import Chunk, ChunkMasks, Networks, frames_in
 from model.video.cues.objectness import crop_objectness
 from model.video.cues.parallax import independence
 from model.video.tracking.identities import ChunkTracks

@@ -13,9 +13,10 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.masks import RunLengthIds, ids_in
+from model.masks.ids import ids_in
+from model.masks.run_length import RunLengthIds
 from model.masks.soft import crop_mask
-from model.video._keyframes import Keyframes
+from model.video.keyframes import Keyframes
 from model.video.tracking.identities import ChunkTracks
 
 _MAX_SUBJECTS = 4  # the embedding tells a dog from a person, but not the members of a crowd apart
@@ -65,7 +66,7 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
 
     Without keyframes nothing is joined, and all subjects look alike.
     """
-    tracks = _with_parts_joined(tracks, keyframes, network)
+    tracks = with_parts_joined(tracks, keyframes, network)
     num_frames = Counter(number for ids in tracks.ids for number in ids_in(ids))
     layer = network.layer if isinstance(network, InstanceEmbedding) else None
     sums = dict[int, Tensor]()
@@ -78,7 +79,7 @@ def with_appearance(tracks: ChunkTracks, keyframes: Keyframes | None, network: n
     return replace(tracks, embeddings=embeddings)
 
 
-def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> ChunkTracks:
+def with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> ChunkTracks:
     """Give each track to the larger one whose patches best resemble its own where the two meet, if they do enough.
 
     The detector sees small crops of single frames, and at times takes a large object in an odd pose for two. The
@@ -109,7 +110,7 @@ def _with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network
     if len(confidence) == len(tracks.confidence):
         return tracks
     joined = replace(tracks, ids=RunLengthIds(numbers[ids] for ids in tracks.ids), confidence=confidence)
-    return _with_parts_joined(joined, keyframes, network)  # a part may have linked two others
+    return with_parts_joined(joined, keyframes, network)  # a part may have linked two others
 
 
 def _patches(tracks: ChunkTracks, keyframes: Keyframes | None, network: nn.Module | None) -> Iterator[_Patches]:

@@ -11,7 +11,9 @@ import cv2
 import numpy as np
 from jaxtyping import Float, UInt8
 
-from model.masks import Image, Region, resize_area, resize_fast
+from model.masks.regions import Region
+from model.masks.resize import resize_area, resize_fast
+from model.masks.shapes import Image
 from model.networks.foreground_network import CELL_PX
 
 _REACH = 0.15  # of the square root of a component's area: the gap that an occluder may leave on each side

@@ -11,8 +11,11 @@ import numpy as np
 import torch
 from jaxtyping import Float
 
-from model.masks import Image, Mask, Region, components, nearest_id, regions_in, resize_area, resize_linear
 from model.masks.boxes import Box, Boxes, box_areas, box_iou, boxes_of, intersections
+from model.masks.ids import nearest_id
+from model.masks.regions import Region, components, regions_in
+from model.masks.resize import resize_area, resize_linear
+from model.masks.shapes import Image, Mask
 from model.networks.detector_network import instances_in
 from model.networks.foreground_network import CELL_PX
 from model.networks.instance_network import InstanceNetwork, Instances
@@ -121,7 +124,7 @@ def detect(
     missed = boxes_of(parts)[~_claims(boxes, parts).any(0)]
     boxes = np.concatenate([boxes, missed])
     scores = np.append(scores, [_PLAIN_SCORE if votes else 1.0] * len(missed))
-    appearances = _appearances(image, mask, boxes)
+    appearances = appearances_of(image, mask, boxes)
     return Detections(size=mask.shape, boxes=boxes, scores=scores, appearances=appearances, parts=parts, votes=votes)
 
 
@@ -131,9 +134,9 @@ def _run(
 ) -> tuple[Boxes, Float[np.ndarray, " n"], list[np.ndarray]]:
     """Return the boxes at the peaks of the heat map, their scores, and the votes of each tile."""
     *inputs, coverage, places = pack(tiles, with_positions=(is_tuned := network.perspective is not None))
-    forward = network._with_mirror if adds_mirror else network
+    forward = network.with_mirror if adds_mirror else network
     found = forward(*(torch.from_numpy(each).to(network.head.weight.device) for each in inputs))
-    heat, votes = _decoded(found)
+    heat, votes = decode_boxes(found)
     for tile, (rows, columns) in zip(tiles, places, strict=True):
         width, height = tile.cell_size_px.tolist()
         origin = tile.group.left - width * columns.start, tile.group.top - height * rows.start
@@ -142,14 +145,14 @@ def _run(
         votes[rows, columns] = np.minimum(np.maximum(scaled, (left, top) * 2), (left + across, top + down) * 2)
     power = _TUNED_POWER if is_tuned else _MIRRORED_POWER if adds_mirror else 0.5
     heat = heat**power * (coverage > 0)
-    return *_peaks(heat, votes, _TUNED_MIN_SCORE if is_tuned else _MIN_SCORE), [votes[place] for place in places]
+    return *find_peaks(heat, votes, _TUNED_MIN_SCORE if is_tuned else _MIN_SCORE), [votes[place] for place in places]
 
 
 def _read_cells(
     cells: Float[np.ndarray, "6 h w"], groups: Sequence[Region], min_objects: int
 ) -> tuple[Boxes, Float[np.ndarray, " n"], dict[Region, np.ndarray]]:
     """Like ``_run``, for the groups that have at least ``min_objects`` centres of small objects."""
-    heat, votes = _decoded(instances_in(torch.from_numpy(cells)))
+    heat, votes = decode_boxes(instances_in(torch.from_numpy(cells)))
     heat = np.sqrt(heat)
     votes *= CELL_PX
     is_small = (votes[..., 2:] - votes[..., :2]).max(2) <= _MAX_SIDE_PX
@@ -166,7 +169,7 @@ def _read_cells(
             left, top, width, height = group.xywh
             votes[own] = votes[own].clip((left, top) * 2, (left + width, top + height) * 2)
             voted[group] = votes[window]
-    return *_peaks(heat * is_covered, votes, _MIN_SCORE), voted
+    return *find_peaks(heat * is_covered, votes, _MIN_SCORE), voted
 
 
 def _cells_of(group: Region) -> tuple[np.ndarray, np.ndarray]:
@@ -177,7 +180,7 @@ def _cells_of(group: Region) -> tuple[np.ndarray, np.ndarray]:
     return rows + group.top // CELL_PX, columns + group.left // CELL_PX
 
 
-def _decoded(found: Instances) -> tuple[Float[np.ndarray, "h w"], Float[np.ndarray, "h w 4"]]:
+def decode_boxes(found: Instances) -> tuple[Float[np.ndarray, "h w"], Float[np.ndarray, "h w 4"]]:
     """Return the product of each cell's heat and quality, and the box that it votes for, in cells."""
     heat, quality = (each.sigmoid().cpu().numpy() for each in found[:2])
     votes = found.distances_px.permute(1, 2, 0).cpu().numpy() * (np.array([-1, -1, 1, 1], np.float32) / CELL_PX)
@@ -186,7 +189,7 @@ def _decoded(found: Instances) -> tuple[Float[np.ndarray, "h w"], Float[np.ndarr
     return heat * quality, votes
 
 
-def _peaks(
+def find_peaks(
     heat: Float[np.ndarray, "h w"], votes: Float[np.ndarray, "h w 4"], min_score: float
 ) -> tuple[Boxes, Float[np.ndarray, " n"]]:
     """Return the boxes at the peaks of a heat map and their scores, by box voting and non-maximum suppression."""
@@ -209,7 +212,7 @@ def _claims(boxes: Boxes, parts: Sequence[Region]) -> np.ndarray:
     return np.asarray(shared > _MIN_OVERLAP * np.minimum(box_areas(boxes)[:, None], box_areas(own)))
 
 
-def _appearances(image: Image, mask: Mask, boxes: Boxes) -> Float[np.ndarray, "n d"]:
+def appearances_of(image: Image, mask: Mask, boxes: Boxes) -> Float[np.ndarray, "n d"]:
     bands = np.reshape([_band_colours(image, mask, box) for box in boxes.tolist()], (-1, _NUM_BANDS, 4))
     return np.asarray(np.log(255 * bands[..., :3] / (bands[..., 3:] + 1e-3) + 24).reshape(-1, 3 * _NUM_BANDS))
 

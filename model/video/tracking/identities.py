@@ -11,7 +11,9 @@ import torch
 from jaxtyping import Bool, Float
 from torch import Tensor
 
-from model.masks import MAX_ID, Ids, RunLengthIds, ids_in, nearest_id
+from model.masks.ids import MAX_ID, ids_in, nearest_id
+from model.masks.run_length import RunLengthIds
+from model.masks.shapes import Ids
 
 _STILLS_PER_SECOND = 2.0  # assumed at most, whatever the rate at which the stills are played
 _ROUNDING_SECONDS = 1e-9

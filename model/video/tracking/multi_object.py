@@ -11,22 +11,26 @@ import numpy as np
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks import MAX_ID, Image, RunLengthIds, regions_in, resize_linear, resize_nearest
 from model.masks.boxes import Box
+from model.masks.ids import MAX_ID
+from model.masks.regions import regions_in
+from model.masks.resize import resize_linear, resize_nearest
+from model.masks.run_length import RunLengthIds
+from model.masks.shapes import Image
 from model.masks.soft import resize_mask
 from model.networks.instance_network import InstanceNetwork
-from model.video._batching import in_parallel
-from model.video._change import OBJECT_CHANGE
-from model.video._chunk import Networks
-from model.video._keyframes import Keyframes
-from model.video._spool import ObjectSpool, ProbabilitySpool
+from model.video.batching import in_parallel
 from model.video.camera import CameraMotion
+from model.video.change import OBJECT_CHANGE
+from model.video.chunk import Networks
+from model.video.keyframes import Keyframes
 from model.video.registration import Shift, shift_at
-from model.video.tracking._tracker import Tracker, TrackerConfig
-from model.video.tracking._tracklets import Sighting, TrackletLinking, sightings_in
+from model.video.spool import ObjectSpool, ProbabilitySpool
 from model.video.tracking.appearance import with_appearance
 from model.video.tracking.detection import Detections, detect
 from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter
+from model.video.tracking.tracker import Tracker, TrackerConfig
+from model.video.tracking.tracklets import Sighting, TrackletLinking, sightings_in
 
 _MAX_FILLED_SECONDS = 0.8  # a longer gap in a track is not interpolated
 _SMOOTHING_SECONDS = 0.25  # before and after a frame
@@ -81,7 +85,7 @@ class MultiObjectTracking:
         detections = ObjectSpool(in_parallel(detected, range(len(masks))))
         ids = RunLengthIds()
         numbers = dict[int, int]()
-        for found, boxes in zip(detections, self._boxes(detections, [*camera.shifts()], frame_rate), strict=True):
+        for found, boxes in zip(detections, self.track_boxes(detections, [*camera.shifts()], frame_rate), strict=True):
             labels = np.zeros(found.size, np.uint16)
             for number, region in found.divide(_covering(found, *boxes)).items():
                 labels[region.box][region.mask] = numbers.setdefault(number, min(len(numbers) + 1, MAX_ID))
@@ -159,7 +163,7 @@ class MultiObjectTracking:
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 
-    def _boxes(
+    def track_boxes(
         self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float
     ) -> list[tuple[dict[int, Box], dict[int, Box]]]:
         """Return for each frame the boxes of the confirmed objects, and those that the online tracker has shown."""

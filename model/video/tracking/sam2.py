@@ -17,15 +17,21 @@ from jaxtyping import Float, UInt
 from torch import Tensor
 
 from model.errors import InputError
-from model.masks import Ids, Image, Roi, RunLengthIds, area, downscale, label_mask, resize_nearest, select_components
+from model.masks.ids import label_mask
 from model.masks.propagation import interpolate_ids
+from model.masks.resize import downscale, resize_nearest
+from model.masks.roi import Roi
+from model.masks.run_length import RunLengthIds
+from model.masks.shapes import Ids, Image, area, select_components
 from model.masks.soft import resize_mask, roi_slices
 from model.matting import MattingConfig, VideoMatting
-from model.sam2 import KeyframeTracker, ObjectDiscovery, Proposals, Track
+from model.sam2.discovery import ObjectDiscovery, Proposals
+from model.sam2.embedding import Track
+from model.sam2.tracking import KeyframeTracker
 from model.threads import mapped
-from model.video._chunk import ChunkResult, Networks, OnProgress, frames_in
-from model.video._roi import RoiSelection
-from model.video._spool import ProbabilitySpool
+from model.video.chunk import ChunkResult, Networks, OnProgress, frames_in
+from model.video.roi import RoiSelection
+from model.video.spool import ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 
 _PROBES_PER_WINDOW = 10  # the embeddings and id maps of a window take up to 250 MB

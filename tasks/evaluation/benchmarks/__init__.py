@@ -8,17 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from tasks.errors import ConfigError, DatasetError
-from tasks.evaluation.benchmarks._cdnet import CDNET
-from tasks.evaluation.benchmarks._check import check_annotations
-from tasks.evaluation.benchmarks._fbms59 import FBMS59
-from tasks.evaluation.benchmarks._files import missing_numbers, shortened
-from tasks.evaluation.benchmarks._stills import STILLS
-from tasks.evaluation.benchmarks._types import Benchmark, BenchmarkFamily, BenchmarkSequence, MaskFiles
-from tasks.evaluation.benchmarks._videos import DAVIS16, RENDERED, REVIEWED, SEGTRACKV2
-from tasks.footage import list_folder
-from tasks.storage import location
-from tasks.text import plural
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.base.text import plural
+from tasks.evaluation.benchmarks.cdnet import CDNET
+from tasks.evaluation.benchmarks.check import check_annotations as check_annotations
+from tasks.evaluation.benchmarks.fbms59 import FBMS59
+from tasks.evaluation.benchmarks.files import missing_numbers, shortened
+from tasks.evaluation.benchmarks.stills import STILLS
+from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkFamily, BenchmarkSequence
+from tasks.evaluation.benchmarks.types import MaskFiles as MaskFiles
+from tasks.evaluation.benchmarks.videos import DAVIS16, RENDERED, REVIEWED, SEGTRACKV2
+from tasks.footage.files import list_folder
+from tasks.storage.location import location
 
 BENCHMARKS: dict[str, BenchmarkFamily] = {
     "davis16": DAVIS16,
@@ -110,14 +111,3 @@ def _complaint(name: str, sequence: BenchmarkSequence, published: Iterable[int])
         f"{' or '.join(str(count) for count in dict.fromkeys(published))} are published"
         + (f" (missing: {shortened(missing)})" if missing else "")
     )
-
-
-__all__ = [
-    "BENCHMARKS",
-    "Benchmark",
-    "BenchmarkFamily",
-    "BenchmarkSequence",
-    "MaskFiles",
-    "check_annotations",
-    "open_benchmark",
-]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tasks.storage import Location, location
+from tasks.storage.location import Location, location
 
 MOTION_MODEL = Path(__file__).with_name("motion_model")
 """Model folder of the network that segments moving objects in optical flow."""

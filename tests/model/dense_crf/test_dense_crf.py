@@ -10,8 +10,8 @@ import pytest
 import torch
 from torch import Tensor
 
-from model.dense_crf import CrfConfig, DenseCrf, crf_preset
-from model.dense_crf._lattice import Lattice
+from model.dense_crf.crf import CrfConfig, DenseCrf, crf_preset
+from model.dense_crf.lattice import Lattice
 from model.errors import InputError
 
 SMALL = CrfConfig(

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 import torch
 
-from model.foreground import ClipEvidence, SegmentRoles, SegmentStatistics, choose_grouping, object_segment
 from model.foreground.alignment import semantic_affinity, semantic_alignment
+from model.foreground.choose import SegmentRoles, choose_grouping
+from model.foreground.evidence import ClipEvidence
+from model.foreground.statistics import SegmentStatistics, object_segment
 
 
 def disc_before_halves() -> torch.Tensor:

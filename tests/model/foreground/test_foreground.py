@@ -9,10 +9,10 @@ import torch
 from torch import Tensor
 
 from model.errors import InputError
-from model.foreground import SegmentRoles, SegmentStatistics, count_roles, moving_segments
-from model.foreground._choose import choose_grouping, colour_contrast, group_mask
-from model.foreground._evidence import ClipEvidence, all_groupings, centre_weights
-from model.foreground._saliency import global_motion, motion_saliency
+from model.foreground.choose import SegmentRoles, choose_grouping, colour_contrast, count_roles, group_mask
+from model.foreground.evidence import ClipEvidence, all_groupings, centre_weights
+from model.foreground.saliency import global_motion, motion_saliency
+from model.foreground.statistics import SegmentStatistics, moving_segments
 
 HEIGHT, WIDTH = 36, 64
 

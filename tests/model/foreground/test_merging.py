@@ -14,12 +14,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.foreground.merging import (
-    affinity_matrix,
-    merge_segments,
-    pool_features,
-    spectral_bipartition,
-)
+from model.foreground.merging import affinity_matrix, merge_segments, pool_features, spectral_bipartition
 
 FEATURES = torch.tensor([[1, 0, 0, 0.1], [0.9, 0.2, 0, 0.1], [0, 1, 0.3, 0], [0, 0.8, 0.5, 0.1]])
 

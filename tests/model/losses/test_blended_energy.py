@@ -7,10 +7,10 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.losses import _blended_energy as folded
-from model.losses._blended_energy import blended_energy
-from model.losses._folding import fold_products, nodal_weights, refine, refine_adjoint
+from model.losses import blended_energy as folded
+from model.losses.blended_energy import blended_energy
 from model.losses.flow_reconstruction import blended_loss, fold_flow, mixture_loss
+from model.losses.folding import fold_products, nodal_weights, refine, refine_adjoint
 from model.losses.motion_models import axis_powers, motion_model, remove_global_motion
 from tests.model.losses.reference import blended_reconstruction
 

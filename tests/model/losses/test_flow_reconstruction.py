@@ -9,11 +9,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.losses.flow_reconstruction import (
-    blended_loss,
-    fold_flow,
-    mixture_loss,
-)
+from model.losses.flow_reconstruction import blended_loss, fold_flow, mixture_loss
 from model.losses.motion_models import motion_model
 from tests.model.losses.reference import blended_reconstruction
 from tests.shared import GOLDEN, shared_or_skip

@@ -10,8 +10,9 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.methods import MethodConfig, build_method
+from model.methods import build_method
 from model.methods.amd import AmdConfig
+from model.methods.base import MethodConfig
 from model.methods.imas import ImasConfig
 from model.segments import segment_averages
 from model.types import FramePair

@@ -12,8 +12,9 @@ from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor
 
 from model.errors import InputError, WeightsError
-from model.foreground import grouping_masks
-from model.methods import Method, MethodConfig, build_method
+from model.foreground.evidence import grouping_masks
+from model.methods import build_method
+from model.methods.base import Method, MethodConfig
 from model.methods.gwm import GwmConfig
 from model.methods.imas_dino import ImasDinoConfig
 from model.networks.dino_segmenter import DinoConfig

@@ -9,7 +9,8 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from model.methods import METHODS, Method, build_method
+from model.methods import METHODS, build_method
+from model.methods.base import Method
 from model.types import FramePair
 
 PAIRED: dict[str, Any] = {"image_size": (64, 96), "crop_size": (64, 96), "width_divisor": 16}

@@ -7,7 +7,7 @@ import colorsys
 import pytest
 import torch
 
-from model.methods._frame_pairs import _turn_hue, crop, random_windows, vary_colours
+from model.methods.frame_pairs import _turn_hue, crop, random_windows, vary_colours
 
 
 @pytest.mark.slow

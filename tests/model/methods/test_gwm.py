@@ -7,8 +7,8 @@ import torch
 
 from model.errors import InputError
 from model.images import resize_flow
-from model.losses._folding import folded_powers
 from model.losses.flow_reconstruction import fold_flow, unexplained_motion
+from model.losses.folding import folded_powers
 from model.losses.motion_models import motion_model
 from model.methods import build_method
 from model.methods.base import Method

@@ -90,11 +90,11 @@ def test_the_translation_of_each_segment_is_measured_to_a_fraction_of_a_pixel():
 
 
 def test_normalised_features_show_an_untrained_motion_network_where_an_image_has_moved(monkeypatch):
-    from model.optical_flow import _pwc_networks
+    from model.optical_flow import pwc_networks
 
-    correlate = _pwc_networks.local_correlation
+    correlate = pwc_networks.local_correlation
     seen = []
-    monkeypatch.setattr(_pwc_networks, "local_correlation", lambda *both: seen.append(correlate(*both)) or seen[-1])
+    monkeypatch.setattr(pwc_networks, "local_correlation", lambda *both: seen.append(correlate(*both)) or seen[-1])
     torch.manual_seed(0)
     image = torch.cat([texture(64, 128) for _ in range(3)])
     frames = torch.stack([image, image.roll(8, 2)])

@@ -8,7 +8,8 @@ from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor
 
 from model.errors import InputError, WeightsError
-from model.methods import ObjectnessHead, Things, ThingsConfig, build_method
+from model.methods import build_method
+from model.methods.things import ObjectnessHead, Things, ThingsConfig
 from model.types import FramePair
 
 CONFIG = ThingsConfig(features="tiny", channels=64, num_cells=32)

@@ -10,8 +10,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from model.errors import InputError
-from model.foreground import foreground_of_two
-from model.foreground._choose import border_contact
+from model.foreground.choose import border_contact, foreground_of_two
 from model.metrics.image import f_beta_above, score_image, thresholds
 
 ROWS, COLUMNS = torch.meshgrid(torch.arange(6.0), torch.arange(8.0), indexing="ij")

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from model.errors import InputError
-from model.optical_flow._estimator import GAP_PRESETS, OpticalFlowEstimator, clip_flows
 from model.optical_flow.dis import MIN_SIDE_PX, PRESETS, DisEstimator
+from model.optical_flow.estimator import GAP_PRESETS, OpticalFlowEstimator, clip_flows
 from tests.shared import DAVIS, shared_or_skip
 
 

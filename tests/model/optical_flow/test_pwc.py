@@ -15,7 +15,7 @@ from torch import Tensor
 from torchvision.models.optical_flow import raft_small
 
 from model.errors import InputError, WeightsError
-from model.optical_flow._estimator import OpticalFlowEstimator, clip_flows
+from model.optical_flow.estimator import OpticalFlowEstimator, clip_flows
 from model.optical_flow.pwc import ARFLOW_SIZE, ArflowEstimator, EncodedFrame, PwcNetEstimator
 from model.weights import save_state_dict, sha256_of
 from tests.model.optical_flow import reference_pwc as reference

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from model.errors import InputError, WeightsError
-from model.optical_flow._estimator import clip_flows
+from model.optical_flow.estimator import clip_flows
 from model.optical_flow.raft import (
     VARIANTS,
     RaftEstimator,

@@ -12,8 +12,8 @@ from torch import Tensor, nn
 from torchvision.models.optical_flow._utils import make_coords_grid, upsample_flow
 from torchvision.models.optical_flow.raft import CorrBlock
 
-from model.optical_flow._raft_network import CorrelationPyramid, _InstanceNorm, pooled_features, upsample, volume_bytes
 from model.optical_flow.raft import VARIANTS, EncodedFrame, RaftEstimator
+from model.optical_flow.raft_network import CorrelationPyramid, _InstanceNorm, pooled_features, upsample, volume_bytes
 from tests.devices import gpu_or_skip
 from tests.model.optical_flow.test_raft import frames, torchvision_flow
 

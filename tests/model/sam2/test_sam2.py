@@ -5,9 +5,9 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from model.sam2 import Point, Sam2
-from model.sam2._decoder import decode
-from model.sam2._layers import Layers
+from model.sam2.decoder import Point, decode
+from model.sam2.layers import Layers
+from model.sam2.network import Sam2
 from model.weights import load_state_dict
 from tests.resources.record_sam2 import CLICK, RECORDING, SIDE, STEP, picture
 

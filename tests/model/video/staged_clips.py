@@ -9,7 +9,7 @@ from functools import cache
 import cv2
 import numpy as np
 
-from tasks.footage.rendering.clips import demo_scene
+from tasks.synthetic.clips import demo_scene
 
 SIZE = (216, 384)
 

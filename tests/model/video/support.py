@@ -9,17 +9,18 @@ import numpy as np
 import torch
 
 from model.optical_flow.dis import DisEstimator
-from model.video import FlowConfig, Networks, Observer, VideoPredictor, presets
-from model.video._chunk import Chunk
-from model.video._flow import ChunkFlow
-from model.video._scene import Scene
-from model.video._steps import Context
+from model.video import presets
 from model.video.camera import CameraEstimation, CameraMotion
+from model.video.chunk import Chunk, Networks, Observer
 from model.video.cues.background_subtraction import BackgroundSubtraction
 from model.video.cues.motion import Motion
+from model.video.flow import ChunkFlow, FlowConfig
 from model.video.pipelines import Default
-from tasks.footage.rendering import random_scene
-from tasks.registry import load_motion_model
+from model.video.predictor import VideoPredictor
+from model.video.scene import Scene
+from model.video.steps.base import Context
+from tasks.registry.model_files import load_motion_model
+from tasks.synthetic.random_scenes import random_scene
 from tests.tasks.support.moving_square import ColourMethod
 
 SIZE = (64, 112)

@@ -10,12 +10,14 @@ import numpy as np
 import pytest
 import torch
 
-from model.masks import resize_area
-from model.video import MeasurementCache, VideoPredictor, presets
-from model.video._masks import as_tensor
+from model.masks.resize import resize_area
+from model.video import presets
+from model.video.cache import MeasurementCache
+from model.video.masks import as_tensor
 from model.video.pipelines import Default
-from tasks.prediction import PredictorSpec
-from tasks.weights import GWM_MODEL
+from model.video.predictor import VideoPredictor
+from tasks.prediction.spec import PredictorSpec
+from tasks.weights.bundled import GWM_MODEL
 from tests.model.video.staged_clips import CLIPS
 from tests.model.video.test_plans import ALL_FACTS
 

@@ -6,13 +6,15 @@ import cv2
 import numpy as np
 import pytest
 
-from model.masks import regions_in
 from model.masks.boxes import box_iou, boxes_of
+from model.masks.regions import regions_in
 from model.networks.foreground_network import CELL_PX
-from model.video import VideoPredictor, presets
+from model.video import presets
+from model.video.predictor import VideoPredictor
 from model.video.tracking.detection import detect
 from model.video.tracking.identities import assign
-from tasks.prediction import PredictorSpec, bundled_instances
+from tasks.prediction.networks import bundled_instances
+from tasks.prediction.spec import PredictorSpec
 
 SIZE = (224, 400)
 

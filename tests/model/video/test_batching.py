@@ -11,10 +11,12 @@ import torch
 
 from benchmarks.long_recording import traffic
 from model.networks.mask_refiner import MaskRefiner
-from model.video import Networks, VideoPredictor, _batching, presets, refinement
-from model.video._batching import batch_size, run_batch
+from model.video import batching, presets, refinement
+from model.video.batching import batch_size, run_batch
+from model.video.chunk import Networks
+from model.video.predictor import VideoPredictor
 from model.weights import load_state_dict
-from tasks.weights import MASK_REFINER
+from tasks.weights.bundled import MASK_REFINER
 from tests.architecture import ROOT
 from tests.model.video.support import networks_of, student_masks
 from tests.tasks.support.first_student import first_student
@@ -59,7 +61,7 @@ def test_batches_give_the_masks_of_single_frames(masks_of, monkeypatch) -> None:
     single = []
     batched = []
     expected = masks_of(CPU, single)
-    for module in (_batching, refinement):
+    for module in (batching, refinement):
         monkeypatch.setattr(module, "uses_batches", lambda device: True)
     torch.testing.assert_close(masks_of(CPU, batched), expected, atol=1e-3, rtol=0)
     assert (expected > 0.5).float().mean() > 0.005

@@ -15,18 +15,21 @@ from model.networks.mask_refiner import MaskRefiner
 from model.networks.patch_features import PatchFeatures
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import inverted
-from model.video import FlowConfig, Observer, ProbabilitySpool, VideoPredictor, presets
-from model.video._flow import ChunkFlow, batches_with_flow
-from model.video._scene import Facts
-from model.video._steps import Estimate
+from model.video import presets
 from model.video.camera import CameraMotion
+from model.video.chunk import Observer
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.trained import TrainedCue
+from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
 from model.video.pipelines import Default
+from model.video.predictor import VideoPredictor
+from model.video.scene import Facts
+from model.video.spool import ProbabilitySpool
+from model.video.steps.base import Estimate
 from model.weights import load_state_dict
-from tasks.prediction._presets import bundled_foreground
-from tasks.registry import load_motion_model
-from tasks.weights import MASK_REFINER
+from tasks.prediction.networks import bundled_foreground
+from tasks.registry.model_files import load_motion_model
+from tasks.weights.bundled import MASK_REFINER
 from tests.model.methods.test_dino import DINO, attached
 from tests.model.video.support import GROUND, chunk_of, context_of, networks_of, shifted
 from tests.model.video.test_objectness import Colours, square

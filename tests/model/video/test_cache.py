@@ -11,8 +11,7 @@ import numpy as np
 import pytest
 import torch
 
-from model.video import MeasurementCache
-from model.video._cache import _checksum, cached, fingerprint
+from model.video.cache import MeasurementCache, _checksum, cached, fingerprint
 from model.video.cues.fusion import Fusion
 
 

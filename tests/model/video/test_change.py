@@ -7,10 +7,10 @@ import numpy as np
 import pytest
 
 from benchmarks.new_field import film
-from model.masks import resize_nearest
+from model.masks.resize import resize_nearest
 from model.types import CLEAR_CHANGE, QUIET_CHANGE
-from model.video._change import changes_in
 from model.video.camera import CameraEstimation
+from model.video.change import changes_in
 from tests.shared import SHARED, shared_or_skip
 
 RATE = 25.0

@@ -7,13 +7,16 @@ import torch
 
 import gwm
 from model.losses.instances import instance_targets
-from model.masks import components, iou, paint_regions, resize_linear
-from model.video import Stream
+from model.masks.regions import components
+from model.masks.resize import resize_linear
+from model.masks.shapes import iou
+from model.masks.upsampling import paint_regions
 from model.video.foreground import Detection, ForegroundDetector
+from model.video.stream import Stream
 from model.video.tracking.atlas import _extents, pack, tiles_of
 from model.video.tracking.detection import detect
-from tasks.footage.rendering.cameras import drawn_kinds
-from tasks.prediction import bundled_foreground, bundled_instances
+from recipes.cameras.crowds import drawn_kinds
+from tasks.prediction.networks import bundled_foreground, bundled_instances
 
 PHOTO = resize_linear(np.random.default_rng(0).integers(90, 160, (14, 25, 3), np.uint8), (224, 400))
 
@@ -53,7 +56,7 @@ def test_the_mean_with_the_mirror_image_is_symmetric() -> None:
     planes[1][atlas.places[0]] = 1
     extents = np.dstack([_extents(planes[..., ::-1]), atlas.extents[:, ::-1, -1]])
     own, mirrored = (
-        bundled_instances()._with_mirror(*map(torch.from_numpy, inputs)) for inputs in (atlas[:2], (pixels, extents))
+        bundled_instances().with_mirror(*map(torch.from_numpy, inputs)) for inputs in (atlas[:2], (pixels, extents))
     )
     assert torch.allclose(own.centre_logits, mirrored.centre_logits.flip(1), atol=1e-3)
     assert torch.allclose(own.distances_px, mirrored.distances_px.flip(2)[[2, 1, 0, 3]], rtol=1e-3)

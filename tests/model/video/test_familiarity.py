@@ -10,17 +10,18 @@ import pytest
 import torch
 
 from model.methods import build_method
-from model.methods._training_views import TrainingViews
-from model.video import MeasurementCache, presets
-from model.video._familiarity import UNFAMILIAR, is_unfamiliar
-from model.video._masks import as_tensor
+from model.methods.training_views import TrainingViews
+from model.video import presets
+from model.video.cache import MeasurementCache
+from model.video.familiarity import UNFAMILIAR, is_unfamiliar
+from model.video.masks import as_tensor
 from model.weights import fit_state_dict, load_state_dict
-from pipelines.runtime import EXPERIMENTS
-from tasks.experiment import load_experiment
-from tasks.prediction import PredictorSpec
-from tasks.registry import Provenance, save_model
-from tasks.storage import location
-from tasks.weights import GWM_MODEL
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.experiment.config import load_experiment
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry.model_files import Provenance, save_model
+from tasks.storage.location import location
+from tasks.weights.bundled import GWM_MODEL
 from tests.model.video.staged_clips import CLIPS
 from tests.model.video.test_plans import ALL_FACTS
 

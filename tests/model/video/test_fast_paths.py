@@ -11,10 +11,12 @@ import torch
 from torch.nn import functional as F
 
 from model.images import resize_flow
-from model.masks import RunLengthIds, label_mask, resize_fast, upsample_ids
+from model.masks.ids import label_mask, upsample_ids
+from model.masks.resize import resize_fast
+from model.masks.run_length import RunLengthIds
 from model.networks.mask_refiner import _upsampled
 from model.threads import mapped
-from model.video import ProbabilitySpool
+from model.video.spool import ProbabilitySpool
 
 
 def test_serial_threads_leave_the_threads_of_others_alone() -> None:

@@ -9,11 +9,11 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from model.masks import RunLengthIds, label_mask
-from model.video import ChunkTracks, InstanceEmbedding, TrackFilter
-from model.video.cues.objectness import Keyframes
-from model.video.tracking.appearance import with_appearance
-from model.video.tracking.identities import ClipIdentities, assign
+from model.masks.ids import label_mask
+from model.masks.run_length import RunLengthIds
+from model.video.keyframes import Keyframes
+from model.video.tracking.appearance import InstanceEmbedding, with_appearance
+from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter, assign
 from tests.model.video.support import SIZE
 
 LOOKS = torch.eye(64)[:4]

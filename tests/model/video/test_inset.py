@@ -6,12 +6,12 @@ import cv2
 import numpy as np
 import pytest
 
-from model.video._chunk import Chunk
-from model.video._flow import ChunkFlow
-from model.video._inset import find_inset
 from model.video.background import is_featureless
 from model.video.camera import CameraEstimation
-from tasks.prediction import PredictorSpec
+from model.video.chunk import Chunk
+from model.video.flow import ChunkFlow
+from model.video.inset import find_inset
+from tasks.prediction.spec import PredictorSpec
 
 PICTURE = np.s_[40:180, 100:360]
 

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 import torch
 
-from model.video._flow import ChunkFlow
-from model.video.cues._layers import moving_layers
+from model.video.cues.layers import moving_layers
+from model.video.flow import ChunkFlow
 
 SIZE = (64, 112)
 FPS = 24.0

@@ -7,9 +7,9 @@ import pytest
 import torch
 from torch import Tensor
 
-from model.video._flow import ChunkFlow
 from model.video.cues.motion import MotionSegmentation, interpolate_frames
-from tasks.footage.rendering import random_scene
+from model.video.flow import ChunkFlow
+from tasks.synthetic.random_scenes import random_scene
 from tests.model.video.support import frame_and_mask, motion_masks
 
 NUM_FRAMES = 6

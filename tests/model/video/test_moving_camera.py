@@ -9,21 +9,22 @@ import numpy as np
 import pytest
 import torch
 
-from model.masks import RunLengthIds
+from model.masks.run_length import RunLengthIds
 from model.masks.soft import WHOLE_FRAME
-from model.video import ChunkTracks, Stream
-from model.video._follower import CameraFollower
 from model.video.camera import CameraEstimation
-from model.video.cues.objectness import Keyframes
 from model.video.cues.parallax import independence
 from model.video.cues.small_objects import with_small_objects
+from model.video.follower import CameraFollower
+from model.video.keyframes import Keyframes
 from model.video.plate import RunningPlate
 from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane
+from model.video.stream import Stream
 from model.video.tracking.appearance import InstanceEmbedding, with_appearance
-from model.video.tracking.identities import ClipIdentities, TrackFilter
-from tasks.footage.rendering.cameras import CameraScene, Material
-from tasks.prediction import bundled_foreground, bundled_instances
-from tasks.weights import FOLLOWING_NETWORK
+from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter
+from recipes.cameras.material import Material
+from recipes.cameras.scene import CameraScene
+from tasks.prediction.networks import bundled_foreground, bundled_instances
+from tasks.weights.bundled import FOLLOWING_NETWORK
 from tests.model.video.support import GROUND, SIZE, shifted
 from tests.model.video.test_objectness import square
 

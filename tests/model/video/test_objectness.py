@@ -8,17 +8,16 @@ import torch
 from torch.nn import functional as F
 
 from model.masks.soft import crop_mask, paste_masks, resize_mask, roi_slices
-from model.methods import Things
-from model.methods.things import ThingsConfig
+from model.methods.things import Things, ThingsConfig
 from model.types import Segmentation
-from model.video import Observer
-from model.video._masks import Cue
-from model.video._roi import RoiSelection
+from model.video.chunk import Observer
 from model.video.cues.diffusion import FeatureDiffusion
 from model.video.cues.fusion import Fusion, propagate_keyframes
 from model.video.cues.motion import Motion
 from model.video.cues.objectness import ObjectnessPrior
+from model.video.masks import Cue
 from model.video.refinement import LearnedRefinement
+from model.video.roi import RoiSelection
 from tests.model.video.support import RATE, Measured, chunk_of, networks_of
 
 SIZE = (64, 112)

@@ -7,8 +7,8 @@ import pytest
 import torch
 from numpy.typing import NDArray
 
-from model.video._masks import motion_reliability
 from model.video.cues.pause_filling import PauseFilling
+from model.video.masks import motion_reliability
 from tests.model.video.support import frame_and_mask, motion_masks
 
 

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from model.methods import GwmCueConfig
+from model.methods.gwm_cue import GwmCueConfig
 from model.video import presets
-from model.video._scene import Facts
-from model.video._steps import CompleteByAppearance
-from tasks.prediction import preset_of_method
+from model.video.scene import Facts
+from model.video.steps.appearance import CompleteByAppearance
+from tasks.prediction.networks import preset_of_method
 
 IMAGE = Facts(is_image=True, is_burst=True)
 WEAK = Facts(can_follow=True)

@@ -16,11 +16,15 @@ import pytest
 import torch
 
 from model.errors import InputError
-from model.foreground import SegmentRoles
+from model.foreground.choose import SegmentRoles
 from model.optical_flow.dis import DisEstimator
-from model.video import CrfRefinement, FlowConfig, MissingFramesError, ProbabilitySpool, _flow, presets
-from model.video._spool import FrameSpool
+from model.video import flow as flow_module
+from model.video import presets
 from model.video.cues.fusion import Fusion
+from model.video.flow import FlowConfig
+from model.video.predictor import MissingFramesError
+from model.video.refinement import CrfRefinement
+from model.video.spool import FrameSpool, ProbabilitySpool
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, overlap, square_clip
 
@@ -126,7 +130,7 @@ def test_a_cropped_crf_refines_only_around_the_mask(max_side):
 def test_the_batch_size_changes_nothing(batch_size, monkeypatch):
     frames, _ = square_clip(9)
     expected = with_flow().segment_chunk(frames)
-    monkeypatch.setattr(_flow, "_BATCH_SIZE", batch_size)
+    monkeypatch.setattr(flow_module, "_BATCH_SIZE", batch_size)
     found = with_flow().segment_chunk(frames)
     assert found.grouping == replace(expected.grouping, score=found.grouping.score)
     assert found.grouping.score == pytest.approx(expected.grouping.score, abs=1e-9)

@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 import torch
 
-from model.video._steps.proposals import _finds_more
-from model.video.cues._proposals import Proposal, Proposals, added_to
+from model.video.cues.proposals import Proposal, Proposals, added_to
+from model.video.steps.proposals import _finds_more
 from tests.model.video.test_moving_camera import DRIVES, PARKED, two_cars
 from tests.model.video.test_objectness import square
 

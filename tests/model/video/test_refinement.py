@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 import torch
 
-from model.video import CrfRefinement, LearnedRefinement
-from tasks.prediction._presets import _bundled_refiner
+from model.video.refinement import CrfRefinement, LearnedRefinement
+from tasks.prediction.networks import _bundled_refiner
 from tests.shared import DAVIS, shared_or_skip
 
 

@@ -9,9 +9,14 @@ import torch
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.masks import iou
-from model.sam2 import Features, Memory, Outlines, Sam2
-from model.video import ChunkResult, ChunkTracks, Networks, ProbabilitySpool
+from model.masks.shapes import iou
+from model.sam2.decoder import Outlines
+from model.sam2.encoder import Features
+from model.sam2.memory import Memory
+from model.sam2.network import Sam2
+from model.video.chunk import ChunkResult, Networks
+from model.video.spool import ProbabilitySpool
+from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.sam2 import Sam2Tracking
 from tasks.weights.sam2 import read_sam2
 from tests.shared import SHARED, shared_or_skip

@@ -9,16 +9,18 @@ import torch
 
 from benchmarks.long_recording import traffic
 from model.optical_flow.dis import DisEstimator
-from model.video import ChunkResult, FlowConfig, Networks, Observer, ProbabilitySpool
 from model.video.background import estimate_background
 from model.video.camera import CameraEstimation
+from model.video.chunk import ChunkResult, Networks, Observer
 from model.video.cues.motion import MotionSegmentation
-from model.video.tracking._tracker import Tracker, TrackerConfig
+from model.video.flow import FlowConfig
+from model.video.spool import ProbabilitySpool
 from model.video.tracking.detection import detect
 from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.prediction._presets import bundled_foreground, bundled_instances
-from tasks.registry import load_motion_model
+from model.video.tracking.tracker import Tracker, TrackerConfig
+from tasks.prediction.networks import bundled_foreground, bundled_instances
+from tasks.registry.model_files import load_motion_model
 from tests.model.video.support import RATE, predictor_of, subtracted
 from tests.model.video.support import shifted as moved
 from tests.model.video.test_camera import views

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from model.video.cues._steady import SteadyRegions
+from model.video.cues.steady import SteadyRegions
 
 RATE = 25.0
 TIMES = np.arange(40)

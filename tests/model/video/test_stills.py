@@ -11,11 +11,10 @@ import torch
 
 import gwm
 from model.optical_flow.dis import DisEstimator
-from model.video import FlowConfig
-from model.video._flow import ChunkFlow, batches_with_flow
 from model.video.cues.seeds import Seeds, changed_objects
-from tasks.object_options import ObjectOptions
-from tasks.segmentation import segment
+from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
+from tasks.base.object_options import ObjectOptions
+from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, loaded

@@ -9,15 +9,15 @@ import pytest
 import torch
 
 import gwm
-from model.masks import components
-from model.video import ProbabilitySpool, TrackerConfig
-from model.video._chunk import Chunk
-from model.video._flow import ChunkFlow
+from model.masks.regions import components
 from model.video.camera import CameraMotion
+from model.video.chunk import Chunk
 from model.video.cues.background_subtraction import BackgroundSubtraction
-from model.video.tracking._tracker import Tracker
+from model.video.flow import ChunkFlow
+from model.video.spool import ProbabilitySpool
 from model.video.tracking.atlas import nearby_groups
 from model.video.tracking.detection import detect
+from model.video.tracking.tracker import Tracker, TrackerConfig
 from tests.shared import SHARED, shared_or_skip
 
 IMAGE = np.zeros((224, 400, 3), np.uint8)

@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from tasks.compute import _allocation, available_memory, cluster, num_cpus, total_memory
-from tasks.settings import Settings
+from tasks.base.settings import Settings
+from tasks.compute import allocation, cluster
+from tasks.compute.allocation import available_memory, num_cpus, total_memory
 
 GIB = 2**30
 
@@ -18,8 +19,8 @@ GIB = 2**30
 def _large_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(128)), raising=False)
     monkeypatch.setattr("psutil.virtual_memory", lambda: SimpleNamespace(total=512 * GIB, available=500 * GIB))
-    monkeypatch.setattr(_allocation, "_CGROUP_ROOT", tmp_path)
-    monkeypatch.setattr(_allocation, "_CGROUP_MEMBERSHIP", tmp_path / "self")
+    monkeypatch.setattr(allocation, "_CGROUP_ROOT", tmp_path)
+    monkeypatch.setattr(allocation, "_CGROUP_MEMBERSHIP", tmp_path / "self")
     for name in [name for name in os.environ if name.startswith("SLURM_")]:
         monkeypatch.delenv(name)
 

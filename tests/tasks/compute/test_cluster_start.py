@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 from ray._private.node import Node
 
-from tasks.compute import _ray_start, start_node
+from tasks.base.errors import ServiceError
+from tasks.base.settings import RAY_DEFAULTS, Settings, prepare_process
+from tasks.compute import ray_start, start_node
 from tasks.compute.cluster import _start_local, ray_session
-from tasks.errors import ServiceError
-from tasks.settings import RAY_DEFAULTS, Settings, prepare_process
 from tests.architecture import ROOT
 
 
@@ -43,7 +43,7 @@ def test_a_raylet_that_has_exited_is_not_waited_for(monkeypatch):
     raylet = SimpleNamespace(process=SimpleNamespace(poll=iter([None, 1]).__next__))
     node = SimpleNamespace(all_processes={"raylet": [raylet]}, gcs_address="", _node_id="", get_logs_dir_path=str)
     with pytest.raises(RuntimeError, match="raylet exited with status 1"):
-        _ray_start._wait_until_registered(node)
+        ray_start._wait_until_registered(node)
 
 
 def test_a_local_ray_does_not_start_the_process_that_queries_cloud_metadata(monkeypatch):
@@ -100,7 +100,7 @@ if any(word.endswith(("dashboard/agent.py", "agent/main.py")) for word in sys.or
 NICENESS = """
 import os, ray
 from tasks.compute.cluster import ray_session
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 with ray_session(Settings(ray_cpus=1)):
     print(ray.get(ray.remote(lambda: os.nice(0)).remote()) - os.nice(0))
 """

@@ -9,11 +9,11 @@ import pytest
 import torch
 
 import gwm
-from tasks.compute import select_device, usable
+from tasks.base.errors import ConfigError
+from tasks.base.settings import Settings
 from tasks.compute.cluster import usable_nodes
-from tasks.errors import ConfigError
-from tasks.footage.rendering import random_scene
-from tasks.settings import Settings
+from tasks.compute.devices import select_device, usable
+from tasks.synthetic.random_scenes import random_scene
 
 
 def test_a_gpu_that_torch_can_not_use_is_left_alone(

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from tasks.base.errors import FootageError, ServiceError, WeightsError
+from tasks.base.settings import Settings
 from tasks.compute.cluster import ray_session
-from tasks.compute.pool import PoolResult, pool_session, run_in_order, run_pool
+from tasks.compute.pool import pool_session, run_in_order, run_pool
+from tasks.compute.scheduler import PoolResult
 from tasks.compute.shares import HERE, PoolResources
-from tasks.errors import FootageError, ServiceError, WeightsError
-from tasks.settings import Settings
 from tests.architecture import ROOT
 
 TWO = PoolResources(num_actors=2, num_cpus=0.5, num_gpus=0)
@@ -214,7 +215,7 @@ def test_a_job_of_the_cluster_may_name_the_store(
     code = """
 import ray
 from tasks.compute.cluster import ray_session
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 with ray_session(Settings()):
     print(ray.get_runtime_context().runtime_env["env_vars"]["AWS_ENDPOINT_URL"])
 """

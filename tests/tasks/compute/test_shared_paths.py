@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tasks.base.errors import ConfigError
 from tasks.compute.shared_paths import marked_folders, read_paths, require_visible
-from tasks.errors import ConfigError
 
 
 def replace_by_empty(folder: Path) -> None:

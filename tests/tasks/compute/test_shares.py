@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from tasks.base.errors import ConfigError
+from tasks.base.settings import Settings
 from tasks.compute.shares import HERE, MAX_ACTOR_CPUS, MAX_PENDING_ACTORS, Needs, Node, PoolResources, size_pool
-from tasks.dataset import SCHEMA_VERSION, Recipe
-from tasks.errors import ConfigError
-from tasks.ingest import needs_of
-from tasks.prediction import PredictorSpec
-from tasks.settings import Settings
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.ingest.worker import needs_of
+from tasks.prediction.spec import PredictorSpec
 
 GB = 1e9
 MACHINE = {"CPU": 16.0, "memory": 64 * GB}

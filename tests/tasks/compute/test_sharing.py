@@ -14,14 +14,14 @@ from pathlib import Path
 import pytest
 import ray
 
+from tasks.base.errors import ConfigError, WeightsError
+from tasks.base.settings import Settings
 from tasks.compute.cluster import resources
 from tasks.compute.contention import Claim, choose_yielding, explain_wait, read_claims, read_nodes, with_precedence
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import Needs, PoolResources, size_pool
-from tasks.dataset import Recipe
-from tasks.errors import ConfigError, WeightsError
-from tasks.settings import Settings
-from tasks.storage import is_transient, keep_transience
+from tasks.dataset.recipe import Recipe
+from tasks.storage.retries import is_transient, keep_transience
 from tests.tasks.compute.test_pool import TWO, Moody, wait_until
 
 CLUSTER = Settings(ray_address="head:6379", device="auto", ingest_actors=None)
@@ -55,7 +55,7 @@ def test_background_work_yields_only_what_another_job_lacks(pending, others, own
 
 
 def test_a_job_that_fits_beside_background_work_stops_none_of_it(ray_cluster, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr("tasks.compute._scheduler.POLL_SECONDS", 0.05)
+    monkeypatch.setattr("tasks.compute.scheduler.POLL_SECONDS", 0.05)
     ingest = PoolResources(num_actors=1, num_cpus=0.25, num_gpus=0, purpose="ingest")
     masks = replace(ingest, purpose="masks", is_background=True)
     results = []
@@ -91,7 +91,7 @@ def test_a_waiting_job_names_the_holders():
 
 
 def test_an_ingest_decodes_on_all_cpus_and_only_dense_flow_asks_for_more_gpus():
-    from tasks.ingest import needs_of
+    from tasks.ingest.worker import needs_of
 
     nodes = [{"CPU": 8, "GPU": 1}] * 8 + [{"CPU": 64}] * 4
     dense = Recipe(schema_version=2, flow_estimator="raft-small")
@@ -150,7 +150,7 @@ def test_background_work_gives_up_a_busy_actor_and_finishes_afterwards(ray_clust
 FETCH = """
 import pathlib, ray
 from tasks.compute.cluster import ray_session
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 from tasks.weights import fetch_weights
 cache = pathlib.Path("of_the_worker").absolute()
 with ray_session(Settings()):

@@ -7,12 +7,14 @@ from pathlib import Path
 import pytest
 import torch
 
-from tasks.dataset import open_dataset
-from tasks.footage.rendering import render_footage
-from tasks.ingest import is_small_job, make_recipe, prepare_ingest, run_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.base.options import RecipeRequest
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.worker import is_small_job
 from tasks.inspection.verify import verify_dataset
-from tasks.settings import Settings
+from tasks.synthetic.footage import render_footage
 from tests.tasks.compute.test_shares import RAFT_RECIPE, RECIPE
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tasks.compute import mapped, prefetched
+from model.threads import mapped, prefetched
 from tests.tasks.compute.test_pool import wait_until
 
 

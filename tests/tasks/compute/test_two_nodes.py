@@ -20,7 +20,7 @@ import ray
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import Needs
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 
 class Meeting:
     "Ends its item once two have begun."
@@ -58,7 +58,7 @@ import ray
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import Needs
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 
 class Meeting:
     "Ends its item once four have begun."
@@ -102,8 +102,8 @@ from ray.util import placement_group
 from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import Needs
-from tasks.settings import Settings
-from tasks.training.driver._nodes import gather_gpus
+from tasks.base.settings import Settings
+from tasks.training.driver.nodes import gather_gpus
 
 class Seeing:
     def run(self, item):

@@ -11,12 +11,12 @@ import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
-from tasks.dataset._catalog import dataset_exists, list_versions, open_dataset, present_videos
-from tasks.dataset._publish import publish, remove_videos
-from tasks.dataset._recipe import Recipe
-from tasks.dataset._schema import SCHEMA_VERSION
-from tasks.dataset._snapshot import StoredVideo, WrittenShard
-from tasks.errors import DatasetError, StorageError
+from tasks.base.errors import DatasetError, StorageError
+from tasks.dataset.catalog import dataset_exists, list_versions, open_dataset, present_videos
+from tasks.dataset.publish import publish, remove_videos
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import StoredVideo, WrittenShard
 
 RECIPE = Recipe(schema_version=SCHEMA_VERSION)
 OTHER_RECIPE = RECIPE.model_copy(update={"gaps": (3, -3, 1)})
@@ -207,7 +207,7 @@ def test_an_outage_is_told_in_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object, **__: object) -> None:
         raise OSError(told)
 
-    monkeypatch.setattr("tasks.dataset._tables.DeltaTable", fail)
+    monkeypatch.setattr("tasks.dataset.tables.DeltaTable", fail)
     with pytest.raises(StorageError) as caught:
         open_dataset("/dataset")
     assert "frames: Generic S3 error: Connection refused (os error 111); check the address" in str(caught.value)

@@ -10,10 +10,6 @@ import numpy as np
 import pytest
 
 from model.optical_flow.dis import DisEstimator
-from tasks.dataset._fingerprint import NUM_BYTES
-from tasks.dataset._publish import publish
-from tasks.dataset._recipe import Recipe
-from tasks.dataset._schema import SCHEMA_VERSION
 from tasks.dataset.clips import (
     STATIC_MOTION,
     ClipFacts,
@@ -25,9 +21,13 @@ from tasks.dataset.clips import (
     read_clips,
     record_clips,
 )
+from tasks.dataset.fingerprint import NUM_BYTES
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
 from tasks.dataset.writer import VideoLabel
-from tasks.footage import Frame
-from tasks.ingest import frame_rows
+from tasks.footage.frames import Frame
+from tasks.ingest.rows import frame_rows
 from tests.tasks.dataset.test_catalog import shard_of
 from tests.tasks.support.small_footage import HEIGHT, WIDTH, pictures
 

@@ -15,14 +15,15 @@ import pytest
 import torch
 
 import gwm
-from tasks.dataset import Recipe, publish
-from tasks.dataset._catalog import open_dataset
+from tasks.base.errors import DatasetError, TransientStorageError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.flow_codec import MAX_ERROR_PX, encode_flow
 from tasks.dataset.frames import FrameReader
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
 from tasks.dataset.rows import read_rows
 from tasks.dataset.writer import FrameRow, VideoLabel, write_video
-from tasks.errors import DatasetError, TransientStorageError
-from tasks.storage import Location
+from tasks.storage.location import Location
 from tests.shared import DAVIS, shared_or_skip
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.training_data import GAPS, HEIGHT, WIDTH, flow_of, frame_of, write_dataset
@@ -153,7 +154,7 @@ def test_a_broken_connection_damages_no_shard(uri: str, monkeypatch: pytest.Monk
         return read_row_group(self, group, **options)
 
     monkeypatch.setattr(pq.ParquetFile, "read_row_group", read)
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", lambda _: None)
     assert torch.equal(FrameReader(snapshot).read_image(0, 1), whole)
     assert breaks == []
     breaks.append(OSError("AWS Error NETWORK_CONNECTION during GetObject"))

@@ -13,9 +13,11 @@ import pyarrow.compute as pc
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
-from tasks.dataset import list_versions, open_dataset, present_videos, publish, remove_videos, vacuum
+from tasks.base.errors import DatasetError, StorageError
+from tasks.dataset.catalog import list_versions, open_dataset, present_videos
 from tasks.dataset.masks import MaskMethod, complete_masks, read_masks, read_objects, with_masks
-from tasks.errors import DatasetError, StorageError
+from tasks.dataset.publish import publish, remove_videos
+from tasks.dataset.vacuum import vacuum
 from tests.tasks.dataset.test_catalog import ids, shard_of
 from tests.tasks.dataset.test_masks import THINGS, numbers, segment
 from tests.tasks.support.training_data import write_clip
@@ -231,8 +233,8 @@ def test_append_only_tables_are_only_appended_to(uri: str) -> None:
 def test_old_checkpoints_are_deleted_if_commits_can_replace_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_all_commits: bool, num_kept: int
 ) -> None:
-    monkeypatch.setattr("tasks.dataset._tables._COMMITS_PER_CHECKPOINT", 2)
-    monkeypatch.setattr("tasks.dataset._entries.TABLE_PROPERTIES", {"delta.checkpointInterval": "2"})
+    monkeypatch.setattr("tasks.dataset.tables._COMMITS_PER_CHECKPOINT", 2)
+    monkeypatch.setattr("tasks.dataset.entries.TABLE_PROPERTIES", {"delta.checkpointInterval": "2"})
     for version in range(10):
         publish(str(tmp_path), [shard_of(str(version))])
         if version == 2 and not has_all_commits:

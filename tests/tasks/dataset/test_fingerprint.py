@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.dataset._fingerprint import MAX_DISTANCE, NUM_BITS, NUM_BYTES, FingerprintBuilder, near_duplicates
+from tasks.dataset.fingerprint import MAX_DISTANCE, NUM_BITS, NUM_BYTES, FingerprintBuilder, near_duplicates
 from tests.shared import davis_sequences
 from tests.video_files import write_video
 

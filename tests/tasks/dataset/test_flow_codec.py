@@ -12,8 +12,8 @@ from hypothesis.extra import numpy as hnp
 from numpy.typing import NDArray
 
 from model.optical_flow.dis import DisEstimator
+from tasks.base.errors import DatasetError, InputError
 from tasks.dataset.flow_codec import MAX_ERROR_PX, MAX_FLOW_PX, decode_flow, encode_flow, num_clamped_components
-from tasks.errors import DatasetError, InputError
 from tests.shared import DAVIS, shared_or_skip
 
 Flow = NDArray[np.float32]

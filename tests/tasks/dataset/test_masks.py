@@ -11,9 +11,13 @@ import torch
 from deltalake import DeltaTable
 
 import gwm
-from tasks.dataset import DatasetSnapshot, StoredClip, masks, open_dataset, remove_videos, vacuum
+from tasks.base.errors import DatasetError, NewerReleaseError
+from tasks.dataset import masks
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, read_masks, with_masks, write_masks
-from tasks.errors import DatasetError, NewerReleaseError
+from tasks.dataset.publish import remove_videos
+from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
+from tasks.dataset.vacuum import vacuum
 from tests.tasks.support.training_data import HEIGHT, WIDTH, square_of, write_dataset
 
 THINGS = MaskMethod(name="things", version="0.2.0")
@@ -132,7 +136,7 @@ def test_ids_above_255_are_read_back_and_have_a_format_of_their_own(snapshot: Da
 def test_masks_of_a_newer_release_are_refused(snapshot: DatasetSnapshot, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
         newer.setattr(masks, "MASKS_FORMAT", 3)
-        newer.setattr("tasks.dataset._tables.VERSION", "0.9.0")
+        newer.setattr("tasks.dataset.tables.VERSION", "0.9.0")
         segment(snapshot, THINGS, 0, number=256)
     with pytest.raises(NewerReleaseError, match=r"masks was written by gwm 0\.9\.0 in format 3"):
         gwm.load_dataset(snapshot.uri)

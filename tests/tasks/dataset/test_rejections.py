@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from tasks.dataset._tables import MAX_SMALL_FILES
+from tasks.base.errors import REJECTION_REASONS, InputError, Rejection, parse_reasons
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
-from tasks.errors import REJECTION_REASONS, InputError, Rejection, parse_reasons
+from tasks.dataset.tables import MAX_SMALL_FILES
 
 NAMES = [
     "line\nbreak.mp4",

@@ -16,12 +16,15 @@ import pytest
 import torch
 
 from model.methods import build_method
-from tasks.dataset import list_versions, open_dataset, present_videos, publish, vacuum
+from tasks.dataset.catalog import list_versions, open_dataset, present_videos
 from tasks.dataset.clips import JudgedClip, read_clips, record_clips
 from tasks.dataset.frames import FrameReader
+from tasks.dataset.publish import publish
 from tasks.dataset.rejections import read_rejected, record_rejected
-from tasks.ingest import IngestJob, IngestWorker, prepare_ingest
-from tasks.training.data._loader import TrainingLoader
+from tasks.dataset.vacuum import vacuum
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.worker import IngestJob, IngestWorker
+from tasks.training.data.loader import TrainingLoader
 from tests.resources import make_dataset as made
 from tests.tasks.dataset.test_clips import facts
 from tests.tasks.support.small_footage import RECIPE, write_clip

@@ -8,13 +8,14 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from tasks.dataset import open_dataset, publish
-from tasks.dataset._recipe import Recipe
-from tasks.dataset._schema import SCHEMA_VERSION
-from tasks.dataset._snapshot import WrittenShard
+from tasks.base.errors import FootageError, StorageError
+from tasks.dataset.catalog import open_dataset
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import WrittenShard
 from tasks.dataset.writer import FrameRow, VideoLabel, remove_abandoned, write_video
-from tasks.errors import FootageError, StorageError
-from tasks.storage import location
+from tasks.storage.location import location
 
 RECIPE = Recipe(gaps=(1, -1), schema_version=SCHEMA_VERSION)
 LABEL = VideoLabel(video_id="5" * 64, recipe=RECIPE, clip="clip", source="/footage/clip.mp4")

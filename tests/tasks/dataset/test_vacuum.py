@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset._publish import publish
-from tasks.dataset._vacuum import vacuum
+from tasks.base.errors import DatasetError, InputError, Rejection
+from tasks.dataset.publish import publish
 from tasks.dataset.rejections import read_rejected, record_rejected
-from tasks.errors import DatasetError, InputError, Rejection
-from tasks.storage import location
+from tasks.dataset.vacuum import vacuum
+from tasks.storage.location import location
 from tests.tasks.dataset.test_catalog import OTHER_RECIPE, shard_of
 
 

@@ -12,8 +12,8 @@ import pytest
 from PIL import Image
 from pycocotools import mask as coco
 
+from tasks.base.errors import FootageError
 from tasks.decoding.annotations import WHITE, decode_annotation, decode_coco_mask, decode_labels
-from tasks.errors import FootageError
 from tests.shared import SHARED, shared_or_skip
 
 SIZE = (90, 160)

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.footage import Frame
+from tasks.footage.frames import Frame
 from tests.decoded import frames_of, rejection_of, write_bytes
 from tests.hostile import bytes_of
 from tests.hostile.files import noise

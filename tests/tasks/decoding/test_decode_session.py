@@ -14,21 +14,22 @@ import psutil
 import pytest
 from PIL import Image
 
-from tasks.decoding import _server_handle, prepare_decoder
-from tasks.decoding._channel import MAX_MESSAGE_BYTES, Channel, ChannelError
-from tasks.decoding._session import DecodeSession
-from tasks.errors import FootageError, InputError, RejectionReason
-from tasks.footage import iterate_frames, probe
-from tasks.limits import DecodeLimits
-from tasks.settings import Settings
+from tasks.base.errors import FootageError, InputError, RejectionReason
+from tasks.base.limits import DecodeLimits
+from tasks.base.settings import Settings
+from tasks.decoding import server_handle
+from tasks.decoding.channel import MAX_MESSAGE_BYTES, Channel, ChannelError
+from tasks.decoding.server_handle import prepare_decoder
+from tasks.decoding.session import DecodeSession
+from tasks.footage.frames import iterate_frames, probe
 from tests.decoded import clip_of
 from tests.tasks.compute.test_pool import wait_until
 from tests.video_files import numbered_frames, write_video
 
 CONFINED = """
 import os, resource, socket, sys, threading
-from tasks.limits import DecodeLimits
-from tasks.decoding._confinement import confine, harden_server, leave_network
+from tasks.base.limits import DecodeLimits
+from tasks.decoding.confinement import confine, harden_server, leave_network
 
 def outcome(action):
     try:
@@ -81,7 +82,7 @@ def living_children(process: psutil.Process) -> list[psutil.Process]:
 
 def decode_server() -> psutil.Process:
     """The server for files. Other tests may have left further children, also the server for network streams."""
-    servers = (child for child in living_children(psutil.Process()) if "tasks.decoding._server" in child.cmdline())
+    servers = (child for child in living_children(psutil.Process()) if "tasks.decoding.server" in child.cmdline())
     return next(server for server in servers if "network" not in server.cmdline())
 
 
@@ -248,11 +249,11 @@ def test_nothing_is_left_open(long_video: Path) -> None:
 
 def test_the_first_use_takes_the_server_that_was_prepared(monkeypatch: pytest.MonkeyPatch) -> None:
     servers = {}
-    monkeypatch.setattr(_server_handle, "_servers", servers)
+    monkeypatch.setattr(server_handle, "_servers", servers)
     prepare_decoder()
     wait_until(lambda: servers)
     (prepared,) = servers.values()
-    server, _, channel = _server_handle.start_child()
+    server, _, channel = server_handle.start_child()
     channel.close()
     server.close()
     assert server is prepared

@@ -17,10 +17,10 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.decoding import Feed, FeedFrame, mux_clip
-from tasks.decoding._pacing import ClockOffset, Sampler, Timeline, decoding_times
-from tasks.errors import FootageError
-from tasks.limits import DecodeLimits
+from tasks.base.errors import FootageError
+from tasks.base.limits import DecodeLimits
+from tasks.decoding.feed_session import Feed, FeedFrame, mux_clip
+from tasks.decoding.pacing import ClockOffset, Sampler, Timeline, decoding_times
 from tests.video_files import damage, frame_number, numbered_frames, red_corner, write_video
 
 LIMITS = DecodeLimits()

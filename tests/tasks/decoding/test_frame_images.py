@@ -10,9 +10,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from tasks.errors import FootageError
-from tasks.evaluation.benchmarks import MaskFiles
-from tasks.footage import FootageItem, iterate_frames, probe
+from tasks.base.errors import FootageError
+from tasks.evaluation.benchmarks.types import MaskFiles
+from tasks.footage.frames import iterate_frames, probe
+from tasks.footage.search import FootageItem
 from tests.decoded import clip_of, frames_of, numbers_of, write_bytes
 from tests.hostile.bytes_of import picture_bomb, text_bomb
 from tests.video_files import (

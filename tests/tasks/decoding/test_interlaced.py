@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.decoding._decoded import DecodedFrame
-from tasks.decoding._interlaced import deinterlaced
-from tasks.footage import probe
+from tasks.decoding.decoded import DecodedFrame
+from tasks.decoding.interlaced import deinterlaced
+from tasks.footage.frames import probe
 from tests.decoded import clip_of, frames_of
 
 HEIGHT = 96

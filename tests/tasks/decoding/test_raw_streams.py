@@ -11,9 +11,11 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from tasks.errors import FootageError, InputError
-from tasks.footage import DecodeOptions, FootageItem, discover, iterate_audio, iterate_frames, probe
-from tasks.limits import DecodeLimits
+from tasks.base.errors import FootageError, InputError
+from tasks.base.limits import DecodeLimits
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions, iterate_audio, iterate_frames, probe
+from tasks.footage.search import FootageItem
 from tests.raw_streams import access_units, dav_audio, dav_frames, jpeg, multipart, with_thumbnail
 from tests.shared import SHARED, shared_or_skip
 from tests.video_files import frame_number, numbered_frames, write_video

@@ -7,7 +7,7 @@ from itertools import accumulate
 
 import pytest
 
-from tasks.decoding._resampling import resample
+from tasks.decoding.resampling import resample
 
 
 def _by_definition(times: list[float], fps: float) -> list[int]:

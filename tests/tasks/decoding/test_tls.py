@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 import gwm
-from tasks.decoding import Feed, parse_certificates
-from tasks.errors import FootageError, InputError
-from tasks.watch import find_cameras
+from tasks.base.errors import FootageError, InputError
+from tasks.decoding.feed_session import Feed
+from tasks.decoding.tls import parse_certificates
+from tasks.watch.sources import find_cameras
 from tests.rtsp_server import PASSWORD, USER, RtspServer
 from tests.tasks.decoding.test_feed import LIMITS, http_camera
 from tests.tasks.support.passing_ball import frames, write, write_cameras

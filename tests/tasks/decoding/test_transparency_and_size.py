@@ -11,7 +11,8 @@ import pytest
 from numpy.typing import NDArray
 from PIL import Image
 
-from tasks.footage import discover, iterate_frames
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
 from tests.hostile.files import jpeg, mux
 
 FIGURE = np.s_[16:32, 24:40]

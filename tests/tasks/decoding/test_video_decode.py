@@ -13,9 +13,9 @@ import psutil
 import pytest
 from PIL import Image
 
-from tasks.decoding._video import apply_display_matrix
-from tasks.errors import FootageError
-from tasks.footage import iterate_frames, probe
+from tasks.base.errors import FootageError
+from tasks.decoding.video import apply_display_matrix
+from tasks.footage.frames import iterate_frames, probe
 from tests.decoded import clip_of, frames_of, numbers_of, rejection_of
 from tests.hostile.files import noise
 from tests.shared import DAVIS, shared_or_skip

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tasks.dataset import open_dataset
-from tasks.errors import AblationError, ConfigError, DatasetError, ModelNotFoundError
+from tasks.base.errors import AblationError, ConfigError, DatasetError, ModelNotFoundError
+from tasks.dataset.catalog import open_dataset
 from tasks.evaluation.ablation import (
     AblationPlan,
     AblationRequest,
@@ -25,9 +25,9 @@ from tasks.evaluation.ablation import (
     why_unfit,
 )
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
-from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.storage import location
-from tasks.training import generated_id
+from tasks.experiment.config import ExperimentConfig, resolve_experiment
+from tasks.storage.location import location
+from tasks.training.driver.run import generated_id
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model

@@ -8,9 +8,10 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.errors import ConfigError, DatasetError, FootageError
-from tasks.evaluation.benchmarks import BENCHMARKS, MaskFiles, check_annotations, open_benchmark
-from tasks.evaluation.benchmarks._types import crop_central_square
+from tasks.base.errors import ConfigError, DatasetError, FootageError
+from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
+from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.types import MaskFiles, crop_central_square
 from tasks.visualisation.video import VideoWriter
 from tests.shared import DAVIS, SHARED, shared_or_skip
 from tests.tasks.support.moving_square import square_clip, write_davis

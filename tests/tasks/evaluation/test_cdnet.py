@@ -9,14 +9,17 @@ import cv2
 import numpy as np
 import pytest
 
-from model.video import Networks, VideoPredictor, presets
-from tasks.errors import DatasetError, FootageError
-from tasks.evaluation import EvaluationJob, EvaluationReport
-from tasks.evaluation._page import render_report
-from tasks.evaluation._report import EvaluatedModel
-from tasks.evaluation._scores import ORACLE_PER_FRAME
-from tasks.evaluation._sequence import evaluate_sequence
-from tasks.evaluation.benchmarks import check_annotations, open_benchmark
+from model.video import presets
+from model.video.chunk import Networks
+from model.video.predictor import VideoPredictor
+from tasks.base.errors import DatasetError, FootageError
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.page import render_report
+from tasks.evaluation.report import EvaluatedModel, EvaluationReport
+from tasks.evaluation.scores import ORACLE_PER_FRAME
+from tasks.evaluation.sequence import evaluate_sequence
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, square_clip
 
 STRIPES = (255, 255, 255, 50, 170, 85)

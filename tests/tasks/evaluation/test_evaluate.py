@@ -14,10 +14,13 @@ from safetensors.torch import save_file
 from model.metrics.image import f_beta_above, thresholds
 from model.metrics.video import PROTOCOLS
 from model.networks.dino_vit import DinoKeys
-from tasks.errors import FootageError, GwmError, InputError, ModelNotFoundError
-from tasks.evaluation import ClusteringBaseline, EvaluationJob, evaluate, log_evaluation
-from tasks.evaluation._evaluate import SequenceScorer
-from tasks.evaluation._scores import (
+from tasks.base.errors import FootageError, GwmError, InputError, ModelNotFoundError
+from tasks.base.settings import Settings
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkSequence
+from tasks.evaluation.evaluate import SequenceScorer, evaluate, log_evaluation
+from tasks.evaluation.job import ClusteringBaseline, EvaluationJob
+from tasks.evaluation.scores import (
     BORDER_RULE,
     FOREGROUND_CHOICES,
     GROUND_TRUTH_PER_FRAME,
@@ -27,11 +30,8 @@ from tasks.evaluation._scores import (
     ORACLE_PER_IMAGE,
     FrameScores,
 )
-from tasks.evaluation._sequence import SequenceResult
-from tasks.evaluation.benchmarks import Benchmark, BenchmarkSequence, open_benchmark
-from tasks.registry import find_or_create_run
-from tasks.registry._runs import mlflow_client
-from tasks.settings import Settings
+from tasks.evaluation.sequence import SequenceResult
+from tasks.registry.runs import find_or_create_run, mlflow_client
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis

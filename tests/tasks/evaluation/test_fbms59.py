@@ -9,9 +9,10 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.errors import DatasetError, FootageError
-from tasks.evaluation.benchmarks import BENCHMARKS, BenchmarkSequence, open_benchmark
-from tasks.evaluation.benchmarks._fbms59 import decode_mask
+from tasks.base.errors import DatasetError, FootageError
+from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
+from tasks.evaluation.benchmarks.fbms59 import decode_mask
+from tasks.evaluation.benchmarks.types import BenchmarkSequence
 
 HEIGHT, WIDTH = 7, 5  # portrait
 (NUM_ANNOTATED,) = BENCHMARKS["fbms59"].copies.values()

@@ -11,10 +11,11 @@ import pytest
 import trackeval
 from PIL import Image
 
-from tasks.errors import ConfigError, DatasetError, FootageError
-from tasks.evaluation._mot import MotChallenge, parse_boxes
+from tasks.base.errors import ConfigError, DatasetError, FootageError
+from tasks.evaluation.mot import MotChallenge, parse_boxes
 from tasks.evaluation.objects import evaluate_objects
-from tasks.segmentation import SegmentOptions, segment
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.segment import segment
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
 from tests.tasks.support.predictors import in_memory

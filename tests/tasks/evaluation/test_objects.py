@@ -17,12 +17,13 @@ from pycocotools import mask as coco_mask
 from pycocotools.coco import COCO
 from pycocotools.cocoeval import COCOeval
 
-from model.masks import Region, coco_run_lengths
+from model.masks.regions import Region
+from model.masks.run_length import coco_run_lengths
+from tasks.base.errors import ConfigError, DatasetError, FootageError, InputError
 from tasks.decoding.annotations import WHITE
-from tasks.errors import ConfigError, DatasetError, FootageError, InputError
-from tasks.evaluation._davis17 import Davis17, score_objects
-from tasks.evaluation._youtube_vis import THRESHOLDS, YouTubeVis, average_precision, compare_tracks
+from tasks.evaluation.davis17 import Davis17, score_objects
 from tasks.evaluation.objects import ObjectReport, evaluate_objects
+from tasks.evaluation.youtube_vis import THRESHOLDS, YouTubeVis, average_precision, compare_tracks
 from tests.tasks.support.known_ids import ANNOTATED, FEW, FOUND
 from tests.tasks.support.moving_square import SIDE, ColourMethod, loaded, square_clip
 from tests.tasks.support.predictors import in_memory

@@ -9,12 +9,12 @@ import pytest
 from PIL import Image
 
 from model.methods import build_method
-from tasks.errors import DatasetError, FootageError, InputError
+from tasks.base.errors import DatasetError, FootageError, InputError
 from tasks.evaluation import pascal_voc
 from tasks.evaluation.pascal_voc import FineTuning, VocSplit, fine_tune_on_voc
-from tasks.experiment import resolve_experiment
-from tasks.registry import Provenance, save_model
-from tasks.storage import location
+from tasks.experiment.config import resolve_experiment
+from tasks.registry.model_files import Provenance, save_model
+from tasks.storage.location import location
 from tests.tasks.support.tiny_models import saved_model
 
 DOG = 12

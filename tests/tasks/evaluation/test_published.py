@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from model.metrics.video import average
-from tasks.evaluation._page import PublishedScores, published_scores
 from tasks.evaluation.benchmarks import BENCHMARKS
+from tasks.evaluation.page import PublishedScores, published_scores
 
 
 def entry(benchmark: str, model: str) -> PublishedScores:

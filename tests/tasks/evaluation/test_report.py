@@ -8,11 +8,13 @@ from html.parser import HTMLParser
 import numpy as np
 import pytest
 
-from tasks.evaluation import EvaluationJob
-from tasks.evaluation._page import render_report
-from tasks.evaluation._pictures import PictureRow
-from tasks.evaluation._report import EvaluatedModel, EvaluationReport
-from tasks.evaluation._scores import (
+from tasks.evaluation.benchmarks import BENCHMARKS
+from tasks.evaluation.benchmarks.types import Benchmark
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.page import render_report
+from tasks.evaluation.pictures import PictureRow
+from tasks.evaluation.report import EvaluatedModel, EvaluationReport
+from tasks.evaluation.scores import (
     BORDER_RULE,
     FOREGROUND_CHOICES,
     GROUND_TRUTH_PER_FRAME,
@@ -24,8 +26,7 @@ from tasks.evaluation._scores import (
     FrameScores,
     SequenceScores,
 )
-from tasks.evaluation.benchmarks import BENCHMARKS, Benchmark
-from tasks.prediction import baseline_preset
+from tasks.prediction.networks import baseline_preset
 from tasks.visualisation.pages import curve, data_uri, percent, render
 from tasks.visualisation.pictures import jpeg_bytes
 from tests.browser import chromium

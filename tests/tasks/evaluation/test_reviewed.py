@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tasks.errors import DatasetError, FootageError
+from tasks.base.errors import DatasetError, FootageError
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.review import ReviewSession
+from tasks.review.session.session import ReviewSession
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
 

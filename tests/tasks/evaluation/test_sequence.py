@@ -13,7 +13,8 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError as ModelInputError
-from model.foreground import ClipEvidence, SegmentRoles, all_groupings
+from model.foreground.choose import SegmentRoles
+from model.foreground.evidence import ClipEvidence, all_groupings
 from model.methods import build_method
 from model.methods.amd import AmdConfig
 from model.methods.base import AnySizeSegmenter
@@ -21,10 +22,13 @@ from model.methods.gwm import GwmConfig
 from model.metrics.image import score_image
 from model.optical_flow.dis import DisEstimator
 from model.types import Segmentation
-from model.video import CrfRefinement, VideoPredictor
-from tasks.errors import InputError
-from tasks.evaluation._pictures import worst_frames
-from tasks.evaluation._scores import (
+from model.video.predictor import VideoPredictor
+from model.video.refinement import CrfRefinement
+from tasks.base.errors import InputError
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks.types import BenchmarkSequence
+from tasks.evaluation.pictures import worst_frames
+from tasks.evaluation.scores import (
     BORDER_RULE,
     GROUND_TRUTH_PER_FRAME,
     GROUND_TRUTH_PER_IMAGE,
@@ -34,9 +38,8 @@ from tasks.evaluation._scores import (
     ORACLE_PER_FRAME,
     ORACLE_PER_IMAGE,
 )
-from tasks.evaluation._sequence import choose_groupings, evaluate_sequence, score_rules
-from tasks.evaluation._stills import at_network_size, choose_network_size
-from tasks.evaluation.benchmarks import BenchmarkSequence, open_benchmark
+from tasks.evaluation.sequence import choose_groupings, evaluate_sequence, score_rules
+from tasks.evaluation.stills import at_network_size, choose_network_size
 from tests.model.video.support import predictor_of
 from tests.shared import DAVIS, GOLDEN, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, square_clip, write_davis

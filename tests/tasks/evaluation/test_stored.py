@@ -9,8 +9,8 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.evaluation import score_rendered_results
-from tasks.footage.rendering import render_footage
+from tasks.evaluation.stored import score_rendered_results
+from tasks.synthetic.footage import render_footage
 
 
 def test_one_perfect_clip_and_one_empty_clip_score_a_half(tmp_path: Path) -> None:

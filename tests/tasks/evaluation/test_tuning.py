@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from model.foreground import SegmentRoles
+from model.foreground.choose import SegmentRoles
 from tasks.evaluation import tuning
 from tasks.evaluation.tuning import TunedOption, best_option, correlation, options_of_segments, tuned_roles
-from tasks.registry import load_model
-from tasks.storage import location
+from tasks.registry.model_files import load_model
+from tasks.storage.location import location
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here

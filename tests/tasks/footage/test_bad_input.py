@@ -20,20 +20,24 @@ from torch import Tensor
 
 from model.methods import build_method
 from model.optical_flow.dis import DisEstimator
-from tasks.dataset import open_dataset, publish
+from tasks.base.errors import GwmError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.errors import GwmError
-from tasks.evaluation import EvaluationJob, evaluate
-from tasks.evaluation._evaluate import SequenceScorer
-from tasks.evaluation._scores import GROUND_TRUTH_PER_FRAME
+from tasks.dataset.publish import publish
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.footage._frames import iterate_frames
-from tasks.ingest import IngestJob, IngestWorker, frame_rows, make_recipe, prepare_ingest
-from tasks.registry import load_model
-from tasks.segmentation import segment
+from tasks.evaluation.evaluate import SequenceScorer, evaluate
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.scores import GROUND_TRUTH_PER_FRAME
+from tasks.footage.frames import iterate_frames
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.rows import frame_rows
+from tasks.ingest.worker import IngestJob, IngestWorker
+from tasks.registry.model_files import load_model
+from tasks.segmentation.runs.segment import segment
 from tasks.training.adaptation import AdaptationOptions
-from tasks.training.data._loader import TrainingLoader
-from tasks.training.loop._step import build_optimiser, train_step
+from tasks.training.data.loader import TrainingLoader
+from tasks.training.loop.step import build_optimiser, train_step
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.predictors import in_memory

@@ -15,10 +15,11 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from tasks.errors import FootageError, InputError
-from tasks.footage._discovery import FootageItem, discover
-from tasks.footage._frames import FOLDER_FRAME_RATE, DecodeOptions, iterate_frames, probe
-from tasks.limits import DecodeLimits
+from tasks.base.errors import FootageError, InputError
+from tasks.base.limits import DecodeLimits
+from tasks.footage.discovery import discover
+from tasks.footage.frames import FOLDER_FRAME_RATE, DecodeOptions, iterate_frames, probe
+from tasks.footage.search import FootageItem
 from tests.decoded import clip_of, frames_of, numbers_of, rejection_of
 from tests.shared import DAVIS, shared_or_skip
 from tests.tasks.support.local_server import local_server

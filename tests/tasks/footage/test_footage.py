@@ -13,11 +13,11 @@ import fsspec
 import pytest
 from PIL import Image
 
-from tasks.errors import FootageError, InputError, TransientStorageError
-from tasks.footage import iterate_frames
-from tasks.footage._discovery import discover
-from tasks.footage._files import list_images, natural_key, open_footage
-from tasks.footage._names import MAX_CLIP_NAME_BYTES, clip_names
+from tasks.base.errors import FootageError, InputError, TransientStorageError
+from tasks.footage.discovery import discover
+from tasks.footage.files import list_images, natural_key, open_footage
+from tasks.footage.frames import iterate_frames
+from tasks.footage.names import MAX_CLIP_NAME_BYTES, clip_names
 from tests.shared import DAVIS, shared_or_skip
 from tests.video_files import CODECS, write_video
 
@@ -247,7 +247,7 @@ def test_an_absent_store_is_not_an_empty_one(monkeypatch: pytest.MonkeyPatch) ->
     def refuse(uri: str) -> None:
         raise ConnectionResetError("nobody there")
 
-    monkeypatch.setattr("tasks.footage._search.fsspec_view", refuse)
+    monkeypatch.setattr("tasks.footage.search.fsspec_view", refuse)
     with pytest.raises(TransientStorageError, match="no footage found: can not read s3://bucket/new: nobody there"):
         discover(["s3://bucket/new"])
 

@@ -9,13 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import present_videos
+from tasks.base.errors import DatasetError, FootageError, Rejection
+from tasks.dataset.catalog import present_videos
 from tasks.dataset.rejections import read_rejected
-from tasks.errors import DatasetError, FootageError, Rejection
-from tasks.footage._discovery import FootageItem
-from tasks.footage._identity import require_unchanged, stamp_of, video_id
-from tasks.ingest import IngestJob, IngestWorker, PlannedVideo, prepare_ingest, run_ingest
-from tasks.storage import location
+from tasks.footage.identity import require_unchanged, stamp_of, video_id
+from tasks.footage.search import FootageItem
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.plan import PlannedVideo
+from tasks.ingest.worker import IngestJob, IngestWorker
+from tasks.storage.location import location
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, RECIPE, write_clip
 
 

@@ -5,8 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from tasks.footage._files import child_uri, list_matches
-from tasks.storage import fsspec_view, location
+from tasks.footage.files import child_uri, list_matches
+from tasks.storage.filesystems import fsspec_view
+from tasks.storage.location import location
 
 FILES = ("a1.mp4", "a10.mp4", ".hidden.mp4", "b.txt", "day/a2.mp4", "day/late/a3.mp4", "night/c.mp4")
 PATTERNS = ("*", "*.mp4", "a?.mp4", "[dn]*", "*/*.mp4", "*/late/*", "**/a*.mp4", "day/**", "none/*", "b.txt/*")

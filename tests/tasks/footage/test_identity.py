@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import Recipe, recipe_difference
-from tasks.errors import FootageError
-from tasks.footage._discovery import FootageItem, discover
-from tasks.footage._frames import iterate_frames
-from tasks.footage._identity import hash_frames, video_id
+from tasks.base.errors import FootageError
+from tasks.dataset.recipe import Recipe, recipe_difference
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
+from tasks.footage.identity import hash_frames, video_id
+from tasks.footage.search import FootageItem
 from tests.shared import DAVIS, shared_or_skip
 from tests.video_files import write_video
 

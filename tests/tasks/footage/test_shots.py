@@ -9,12 +9,16 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.dataset import SCHEMA_VERSION, Recipe, open_dataset, publish
+from tasks.base.errors import DatasetError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.errors import DatasetError
-from tasks.footage._frames import Frame
-from tasks.footage._shots import MAX_FLASH_FRAMES, split_into_shots
-from tasks.ingest import IngestJob, IngestWorker, prepare_ingest, splits_shots
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.footage.frames import Frame
+from tasks.footage.shots import MAX_FLASH_FRAMES, split_into_shots
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.worker import IngestJob, IngestWorker, splits_shots
 from tests.shared import SHARED, davis_sequences
 from tests.tasks.support.moving_square import square_clip
 from tests.tasks.support.small_footage import HEIGHT, WIDTH, pictures

@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 from PIL import Image, features
 
-from tasks.footage import discover, probe
+from tasks.footage.discovery import discover
+from tasks.footage.frames import probe
 from tests.decoded import clip_of, frames_of, numbers_of, rejection_of
 from tests.video_files import numbered_frames
 

@@ -9,11 +9,13 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from tasks.errors import FootageError
-from tasks.footage import check_source, discover, iterate_frames
-from tasks.ingest._find import find_footage
-from tasks.ingest._hashes import FILE_NAME, HashCache
-from tasks.segmentation import footage_of
+from tasks.base.errors import FootageError
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
+from tasks.footage.identity import check_source
+from tasks.ingest.find import find_footage
+from tasks.ingest.hashes import FILE_NAME, HashCache
+from tasks.segmentation.results.relink import footage_of
 from tests.tasks.support.moving_square import square_clip
 from tests.tasks.support.two_squares import segmented
 
@@ -55,9 +57,9 @@ def test_an_ingest_finds_each_stream_also_in_a_file_that_an_earlier_release_hash
     assert check_source(*rear[1:]).state == "same"
     cache = tmp_path / "dataset" / FILE_NAME
     pq.write_table(pq.read_table(cache).drop_columns("streams"), cache)
-    monkeypatch.delattr("tasks.ingest._hashes.read_content")
+    monkeypatch.delattr("tasks.ingest.hashes.read_content")
     assert wanted() == [front, rear]
-    monkeypatch.delattr("tasks.ingest._hashes.further_streams")
+    monkeypatch.delattr("tasks.ingest.hashes.further_streams")
     assert wanted() == [front, rear]
 
 

@@ -11,18 +11,21 @@ import pytest
 
 from model.video.activity import cell_changes, unusual_changes
 from pipelines.commands.plan import plan_footage
-from tasks.dataset import open_dataset
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import time_range
-from tasks.footage import DecodeOptions, discover, iterate_frames
-from tasks.ingest import make_recipe, prepare_ingest, run_ingest, size_notice
-from tasks.ingest._excerpts import choose_excerpts, find_excerpts
-from tasks.ingest_options import IngestPolicy, RecipeRequest
-from tasks.inspection._rebuild import RebuildJob, RebuildWorker, VideoToRebuild
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions, iterate_frames
+from tasks.ingest.cost import size_notice
+from tasks.ingest.excerpts import choose_excerpts, find_excerpts
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
 from tasks.inspection.preview import write_preview
+from tasks.inspection.rebuild import RebuildJob, RebuildWorker, VideoToRebuild
 from tasks.inspection.trace import trace
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.storage.location import location
 
 SCENE = cv2.resize(np.random.default_rng(0).integers(60, 200, (24, 80, 3), np.uint8), (400, 120))
 REQUEST = RecipeRequest(excerpt_budget=1800, estimator="dis-ultrafast")
@@ -82,7 +85,7 @@ def test_passages_and_one_empty_excerpt_are_kept_and_can_be_found_again(tmp_path
 
 @pytest.mark.slow
 def test_a_copy_and_a_second_empty_recording_are_skipped_but_another_day_is_not(tmp_path, monkeypatch):
-    monkeypatch.setattr("tasks.ingest._allowance.TRAINING_FRAMES", 0)
+    monkeypatch.setattr("tasks.ingest.allowance.TRAINING_FRAMES", 0)
     smaller = (cv2.resize(image, (96, 54), interpolation=cv2.INTER_AREA) for image in yard(36, [20]))
     videos = [
         write(tmp_path / "a.mp4", yard(36, [20])),
@@ -177,7 +180,7 @@ def test_pixels_become_square_and_earlier_datasets_still_verify(tmp_path, monkey
     squeezed = cv2.ellipse(np.zeros((72, 96, 3), np.uint8), (48, 36), (15, 20), 0, 0, 360, (255, 255, 255), -1)
     video = write(tmp_path / "a.ts", [squeezed] * 3, aspect="4/3")
     with monkeypatch.context() as earlier:
-        earlier.setattr("tasks.decoding.VideoInfo.stretch", 1.0)
+        earlier.setattr("tasks.decoding.channel.VideoInfo.stretch", 1.0)
         ingest([video], tmp_path / "earlier")
     ingest([video], tmp_path / "d")
     snapshot = open_dataset(str(tmp_path / "d"))
@@ -195,16 +198,16 @@ def test_a_second_video_stream_is_ingested_once(tmp_path):
 
 
 def test_videos_that_another_ingest_finished_during_the_wait_are_not_done_again(tmp_path, monkeypatch):
-    from tasks.ingest import _ingest
+    from tasks.ingest import ingest as ingest_module
 
     video = write(tmp_path / "a.mp4", yard(1))
-    open_pool = _ingest.ingest_pool
+    open_pool = ingest_module.ingest_pool
 
     def after_the_other(*arguments):
         monkeypatch.undo()
         ingest([video], tmp_path / "d")
         return open_pool(*arguments)
 
-    monkeypatch.setattr(_ingest, "ingest_pool", after_the_other)
+    monkeypatch.setattr(ingest_module, "ingest_pool", after_the_other)
     (outcome,) = ingest([video], tmp_path / "d").videos
     assert (outcome.explanation, outcome.num_bytes) == ("published by an earlier attempt", 0)

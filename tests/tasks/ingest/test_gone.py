@@ -4,10 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import Recipe, StoredVideo
-from tasks.footage import FootageItem
-from tasks.ingest._find import _lies_under, missing_sources, sources_to_look_for
-from tasks.ingest._plan import WantedVideo
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.snapshot import StoredVideo
+from tasks.footage.search import FootageItem
+from tasks.ingest.find import _lies_under, missing_sources, sources_to_look_for
+from tasks.ingest.plan import WantedVideo
 
 RECIPE = Recipe(schema_version=1)
 
@@ -50,8 +51,8 @@ def _wanted(uri: str, video_id: str) -> WantedVideo:
 def test_a_source_lies_under_a_given_one(
     root: str, source: str, is_under: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tasks.ingest._find.source_uri", str)  # which asks the server
-    monkeypatch.setattr("tasks.ingest._find._is_gone", lambda uri: "*" in uri)  # the others are there
+    monkeypatch.setattr("tasks.ingest.find.source_uri", str)  # which asks the server
+    monkeypatch.setattr("tasks.ingest.find._is_gone", lambda uri: "*" in uri)  # the others are there
     assert _lies_under(root)(source) is is_under
 
 

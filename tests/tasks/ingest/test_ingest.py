@@ -8,26 +8,20 @@ import cv2
 import pytest
 
 from model.errors import WeightsError
-from tasks.compute.pool import PoolResult
-from tasks.dataset import Recipe, dataset_exists, list_versions, open_dataset, present_videos
+from tasks.base.errors import DatasetError, InputError, StorageError
+from tasks.base.options import IngestPolicy
+from tasks.base.settings import Settings
+from tasks.compute.scheduler import PoolResult
+from tasks.dataset.catalog import dataset_exists, list_versions, open_dataset, present_videos
 from tasks.dataset.clips import read_clips
+from tasks.dataset.recipe import Recipe
 from tasks.dataset.rejections import read_rejected
-from tasks.errors import DatasetError, InputError, StorageError
-from tasks.ingest import (
-    IngestJob,
-    IngestPlan,
-    IngestSummary,
-    IngestWorker,
-    VideoOutcome,
-    over_budget,
-    prepare_ingest,
-    run_ingest,
-)
-from tasks.ingest._plan import GONE_AND_KEPT
-from tasks.ingest._publisher import Publisher
-from tasks.ingest._report import DEFAULT_PERCENT, MIN_VIDEOS_FOR_BUDGET
-from tasks.ingest_options import IngestPolicy
-from tasks.settings import Settings
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.outcome import IngestSummary, VideoOutcome
+from tasks.ingest.plan import GONE_AND_KEPT, IngestPlan
+from tasks.ingest.publisher import Publisher
+from tasks.ingest.report import DEFAULT_PERCENT, MIN_VIDEOS_FOR_BUDGET, over_budget
+from tasks.ingest.worker import IngestJob, IngestWorker
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, RECIPE, WIDTH, ingest_here, shard_files, write_clip
 
 
@@ -96,7 +90,7 @@ def test_a_batch_is_published_when_it_is_full_or_old(tmp_path: Path, monkeypatch
         write_clip(tmp_path / "footage" / str(index), 2, index)
     _ingest(tmp_path / "footage", str(tmp_path / "full"), batch_videos=3)
     assert [version.num_videos for version in list_versions(str(tmp_path / "full"))] == [3, 4]
-    monkeypatch.setattr("tasks.ingest._publisher.PUBLISH_SECONDS", 0)
+    monkeypatch.setattr("tasks.ingest.publisher.PUBLISH_SECONDS", 0)
     _ingest(tmp_path / "footage", str(tmp_path / "old"))
     assert [version.num_videos for version in list_versions(str(tmp_path / "old"))] == [1, 2, 3, 4]
 

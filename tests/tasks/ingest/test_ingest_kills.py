@@ -22,11 +22,15 @@ import pyarrow.parquet as pq
 import pytest
 import ray
 
-from tasks.dataset import DatasetSnapshot, dataset_exists, list_versions, open_dataset, present_videos, publish, vacuum
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import dataset_exists, list_versions, open_dataset, present_videos
+from tasks.dataset.publish import publish
 from tasks.dataset.rejections import read_rejected
-from tasks.ingest import VideoOutcome, prepare_ingest, run_ingest
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.dataset.snapshot import DatasetSnapshot
+from tasks.dataset.vacuum import vacuum
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.outcome import VideoOutcome
+from tasks.storage.location import location
 from tests.s3_server import S3Server
 from tests.tasks.compute.test_pool import wait_until
 from tests.tasks.dataset.test_catalog import shard_of

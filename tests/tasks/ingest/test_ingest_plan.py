@@ -7,12 +7,14 @@ from typing import Any
 
 import pytest
 
-from tasks.dataset import SCHEMA_VERSION, Recipe, StoredShard, StoredVideo
+from tasks.base.errors import RejectionReason
+from tasks.base.options import IngestPolicy
+from tasks.dataset.recipe import Recipe
 from tasks.dataset.rejections import RecordedRejection
-from tasks.errors import RejectionReason
-from tasks.footage import FootageItem
-from tasks.ingest._plan import IngestPlan, WantedVideo, plan_ingest
-from tasks.ingest_options import IngestPolicy
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import StoredShard, StoredVideo
+from tasks.footage.search import FootageItem
+from tasks.ingest.plan import IngestPlan, WantedVideo, plan_ingest
 
 RECIPE = Recipe(schema_version=SCHEMA_VERSION)
 OLD_RECIPE = Recipe(schema_version=SCHEMA_VERSION, fps=12, gaps=(1, -1))

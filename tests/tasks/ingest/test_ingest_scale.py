@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.million_videos import simulate
-from tasks.ingest_options import IngestPolicy
+from tasks.base.options import IngestPolicy
 
 pytestmark = pytest.mark.slow
 

@@ -13,21 +13,24 @@ import pytest
 import torch
 
 import gwm
-from tasks.dataset import Recipe, open_dataset
+from tasks.base.errors import DatasetError, WeightsError
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import ClipIndex, FrameReader
-from tasks.errors import DatasetError, WeightsError
-from tasks.ingest import estimate_cost, make_recipe, prepare_ingest, read_headers, run_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.dataset.recipe import Recipe
+from tasks.ingest.cost import estimate_cost, read_headers
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
 from tasks.inspection.verify import verify_dataset
-from tasks.registry import load_motion_model
-from tasks.storage import location
-from tasks.training import probe_clip
-from tasks.training.data._loader import TrainingLoader
-from tasks.training.data._sampling import distinct_samples, plan_sampling
-from tasks.training.loop._recorder import training_picture
-from tasks.watch._policies import sample_path
+from tasks.registry.model_files import load_motion_model
+from tasks.storage.location import location
+from tasks.training.data.loader import TrainingLoader
+from tasks.training.data.sampling import distinct_samples, plan_sampling
+from tasks.training.loop.recorder import training_picture
+from tasks.training.loop.roles import probe_clip
+from tasks.watch.policies import sample_path
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.small_footage import (
     HEIGHT,
@@ -127,7 +130,7 @@ def test_training_reads_pairs_with_flow_in_both_directions(dataset: str, version
 def test_probes_and_pictures_use_keyframes_if_there_are_enough(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
     reader = FrameReader(open_dataset(dataset))
     method = load_motion_model().method
-    monkeypatch.setattr("tasks.training.loop._roles.FRAMES_PER_CLIP", 2)
+    monkeypatch.setattr("tasks.training.loop.roles.FRAMES_PER_CLIP", 2)
     number = reader.number_of(open_dataset(dataset).clips[0].key)
     assert probe_clip(method, reader, number, "cpu", within=range(1, 18)).frames == (8, 16)
     assert probe_clip(method, reader, number, "cpu", within=range(1, 8)).frames == (1, 7)
@@ -169,7 +172,7 @@ def test_dis_replaces_only_default_weights_that_cannot_be_downloaded(
 
     monkeypatch.setenv("GWM_FEATURES", "auto")
     monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path))
-    monkeypatch.setattr("tasks.weights._fetch.download", offline)
+    monkeypatch.setattr("tasks.weights.fetch.download", offline)
     assert make_recipe(DEPLOYED) == make_recipe(WITH_DIS)
     (message,) = caplog.messages
     assert "DIS instead of RAFT: no network" in message
@@ -181,8 +184,8 @@ def test_dis_replaces_only_default_weights_that_cannot_be_downloaded(
 def test_the_next_ingest_tries_the_download_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fetch = Mock(side_effect=WeightsError("no network"))
     monkeypatch.setenv("GWM_FEATURES", "auto")
-    monkeypatch.setattr("tasks.ingest._recipes.fetch_weights", fetch)
-    monkeypatch.setattr("tasks.ingest._recipes.build_estimator", lambda *_: SimpleNamespace(weights_sha256=None))
+    monkeypatch.setattr("tasks.ingest.recipes.fetch_weights", fetch)
+    monkeypatch.setattr("tasks.ingest.recipes.build_estimator", lambda *_: SimpleNamespace(weights_sha256=None))
     clip = write_clip(tmp_path / "clip", 3, 0)
     failed, chosen = str(tmp_path / "failed"), str(tmp_path / "chosen")
     make_recipe(DEPLOYED, failed, read_only=True)

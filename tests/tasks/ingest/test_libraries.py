@@ -8,14 +8,15 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.dataset import open_dataset
-from tasks.errors import InputError
-from tasks.footage import ALBUMS, discover, find_albums
-from tasks.footage._libraries import EXCLUDED, HOUSEKEEPING, OWN_EXPORTS
-from tasks.ingest import prepare_ingest
-from tasks.ingest_options import IngestPolicy
+from tasks.base.errors import InputError
+from tasks.base.options import IngestPolicy
+from tasks.dataset.catalog import open_dataset
+from tasks.footage.albums import find_albums
+from tasks.footage.discovery import discover
+from tasks.footage.libraries import ALBUMS, EXCLUDED, HOUSEKEEPING, OWN_EXPORTS
+from tasks.ingest.ingest import prepare_ingest
 from tasks.inspection.export import export_dataset
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.small_footage import RECIPE, ingest_here, write_clip
 

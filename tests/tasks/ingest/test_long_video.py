@@ -10,9 +10,10 @@ import numpy as np
 import pytest
 
 from benchmarks.timing import peak_memory
-from tasks.dataset import SCHEMA_VERSION, Recipe
-from tasks.ingest._ingest import prepare_ingest
-from tasks.ingest._worker import IngestJob, IngestWorker
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.worker import IngestJob, IngestWorker
 from tests.video_files import numbered_frames, repeat_video, write_video
 
 RECORDED_SECONDS = 4  # the rest is its packets again

@@ -11,11 +11,14 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.dataset import SCHEMA_VERSION, Recipe, present_videos
+from tasks.base.errors import DatasetError
+from tasks.base.options import IngestPolicy
+from tasks.dataset.catalog import present_videos
 from tasks.dataset.clips import read_clips
-from tasks.errors import DatasetError
-from tasks.ingest import VideoOutcome, prepare_ingest, run_ingest
-from tasks.ingest_options import IngestPolicy
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.outcome import VideoOutcome
 from tests.tasks.support.small_footage import IN_THIS_PROCESS
 from tests.video_files import write_video
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from aiobotocore.httpsession import AIOHTTPSession
 
-from tasks.footage import read_content
-from tasks.ingest import prepare_ingest, run_ingest
-from tasks.storage import location
+from tasks.footage.identity import read_content
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.storage.location import location
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, RECIPE, pictures, write_clip
 from tests.video_files import write_video
 
@@ -50,7 +50,7 @@ def test_no_footage_is_downloaded_again(footage: Path, s3_root: str, monkeypatch
     settled = ["unchanged", "duplicate", "rejected_before", "unchanged"]
     assert ingest() == (settled, 0)
     assert not any(url.endswith(".png") for _, url, _ in responses)
-    monkeypatch.setattr("tasks.footage._identity._MIN_LISTED", 2)
+    monkeypatch.setattr("tasks.footage.identity._MIN_LISTED", 2)
     assert (ingest(), responses) == ((settled, 0), [])
 
     (location(s3_root) / "dataset/source_hashes.v1.parquet").delete()  # as earlier releases left a dataset
@@ -72,7 +72,7 @@ def test_local_files_and_archives_are_hashed_once_for_each_change(
     read = []
     dataset = tmp_path / "dataset"
     monkeypatch.setattr(
-        "tasks.ingest._hashes.read_content", lambda item, *_, **__: read.append(item) or read_content(item)
+        "tasks.ingest.hashes.read_content", lambda item, *_, **__: read.append(item) or read_content(item)
     )
     assert (num_hashed(footage, read_only=True), dataset.exists()) == (4, False)
     member = f"zip://a.mp4::{shutil.make_archive(str(tmp_path / 'all'), 'zip', footage)}"

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import dataset_exists, open_dataset
+from tasks.base.errors import Rejection
+from tasks.dataset.catalog import dataset_exists, open_dataset
 from tasks.dataset.rejections import read_rejected, record_rejected
-from tasks.errors import Rejection
-from tasks.ingest import IngestSummary, VideoOutcome, prepare_ingest, run_ingest
-from tasks.storage import location
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.outcome import IngestSummary, VideoOutcome
+from tasks.storage.location import location
 from tests.s3_server import S3Server
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, RECIPE, write_clip
 
@@ -28,7 +29,7 @@ def footage(tmp_path: Path) -> Path:
 
 
 def set_pauses(monkeypatch: pytest.MonkeyPatch, *seconds: float) -> None:
-    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", seconds)
+    monkeypatch.setattr("tasks.storage.retries.PAUSES_SECONDS", seconds)
 
 
 def clips_of(dataset: str) -> dict[str, int]:
@@ -66,7 +67,7 @@ def test_folders_that_come_back_are_ingested_by_the_same_run(
     footage: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     set_pauses(monkeypatch, 0, 0)
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: (tmp_path / "away").rename(footage.parent))
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", lambda _: (tmp_path / "away").rename(footage.parent))
     summary = ingest_while_it_goes_away(footage, str(tmp_path / "dataset"))
     assert summary.num("ingested") == len(summary.videos) == 3
     assert clips_of(str(tmp_path / "dataset")) == dict.fromkeys(CLIPS, 3)
@@ -86,7 +87,7 @@ def test_a_file_that_can_not_be_read_for_now_is_hashed_after_the_others(
         frame.unlink()
         frame.write_bytes(content)
 
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", mend)
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", mend)
     plan = prepare_ingest([str(footage)], str(tmp_path / "dataset"), RECIPE)
     assert ([video.clip for video in plan.to_ingest], plan.rejections) == (list(CLIPS), ())
 
@@ -137,7 +138,7 @@ def test_an_ingest_survives_an_object_store_that_restarts(
 ) -> None:
     """Footage and dataset lie there. Its clients ask once or twice here, so that the outage can be short."""
     set_pauses(monkeypatch, 1, 4, 8)
-    monkeypatch.setattr("tasks.storage._filesystems._ATTEMPTS", 2)
+    monkeypatch.setattr("tasks.storage.filesystems._ATTEMPTS", 2)
     for file in footage.rglob("*.png"):
         (location(s3_root) / str(file.relative_to(footage.parent))).upload(file)
     dataset = f"{s3_root}/dataset"

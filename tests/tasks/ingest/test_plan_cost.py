@@ -4,11 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import SCHEMA_VERSION, Recipe, dataset_exists, open_dataset
-from tasks.decoding import VideoInfo
-from tasks.errors import FootageError, Rejection
-from tasks.ingest import estimate_cost, plan_lines, plan_totals, prepare_ingest, read_headers, run_ingest
-from tasks.ingest._cost import (
+from tasks.base.errors import FootageError, Rejection
+from tasks.dataset.catalog import dataset_exists, open_dataset
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.decoding.channel import VideoInfo
+from tasks.ingest.cost import (
     MAX_SAMPLES,
     MIN_SAMPLES,
     SAMPLE_FRAMES,
@@ -18,11 +19,15 @@ from tasks.ingest._cost import (
     SampleWorker,
     by_kind,
     choose_samples,
+    estimate_cost,
+    read_headers,
     rows_of,
     total_cost,
 )
-from tasks.ingest._plan import IngestPlan, PlannedVideo
-from tasks.ingest._worker import IngestJob
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.plan import IngestPlan, PlannedVideo
+from tasks.ingest.report import plan_lines, plan_totals
+from tasks.ingest.worker import IngestJob
 from tests.tasks.ingest.test_ingest_plan import stored_video, wanted_video
 from tests.tasks.support.small_footage import HEIGHT, IN_THIS_PROCESS, RECIPE, WIDTH, write_clip
 

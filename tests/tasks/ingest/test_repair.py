@@ -9,13 +9,16 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tasks.dataset import open_dataset
+from tasks.base.errors import DatasetError, StorageError
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.clips import read_clips
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.masks import MaskMethod, complete_masks, publish_masks, write_masks
-from tasks.errors import DatasetError, StorageError
-from tasks.ingest import IngestPlan, _repair, make_recipe, prepare_ingest, run_ingest
-from tasks.ingest_options import IngestPolicy, RecipeRequest
+from tasks.ingest import repair
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.plan import IngestPlan
+from tasks.ingest.recipes import make_recipe
 from tasks.inspection.verify import verify_dataset
 from tests.tasks.ingest.test_excerpts import ingest, write, yard
 from tests.tasks.support.small_footage import HEIGHT, IN_THIS_PROCESS, RECIPE, WIDTH, ingest_here, pictures, write_clip
@@ -93,13 +96,13 @@ def test_a_copied_dataset_is_read_only_once(dataset, tmp_path, monkeypatch):
     copy = str(shutil.copytree(dataset, tmp_path / "copy", copy_function=shutil.copy))
     time.sleep(0.02)
     assert set(outcomes(tmp_path / "footage", copy).values()) == {"skipped"}
-    monkeypatch.setattr("tasks.dataset._damage.hash_file", None)
+    monkeypatch.setattr("tasks.dataset.damage.hash_file", None)
     assert set(outcomes(tmp_path / "footage", copy).values()) == {"skipped"}
 
 
 def test_other_bytes_make_a_new_version(dataset, tmp_path, monkeypatch):
-    rows = _repair.frame_rows
-    monkeypatch.setattr(_repair, "frame_rows", lambda *it: (replace(row, jpeg=row.jpeg + b"\0") for row in rows(*it)))
+    rows = repair.frame_rows
+    monkeypatch.setattr(repair, "frame_rows", lambda *it: (replace(row, jpeg=row.jpeg + b"\0") for row in rows(*it)))
     shard_of(dataset).unlink()
     outcomes(tmp_path / "footage", dataset)
     assert (open_dataset(dataset).version, open_dataset(dataset).num_frames, is_sound(dataset)) == (1, 8, True)

@@ -13,13 +13,16 @@ import pyarrow.parquet as pq
 import pytest
 from torch import Tensor
 
-import tasks.ingest._worker
+import tasks.ingest.worker
 from model.optical_flow.dis import DisEstimator
-from tasks.dataset import Recipe, WrittenShard, open_dataset, publish
-from tasks.footage import Frame, iterate_frames
-from tasks.ingest._cost import SampleWorker, by_kind
-from tasks.ingest._ingest import prepare_ingest
-from tasks.ingest._worker import IngestJob, IngestWorker
+from tasks.dataset.catalog import open_dataset
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.snapshot import WrittenShard
+from tasks.footage.frames import Frame, iterate_frames
+from tasks.ingest.cost import SampleWorker, by_kind
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.worker import IngestJob, IngestWorker
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, pictures
 
 NUM_FRAMES = 6
@@ -85,7 +88,7 @@ def _work(footage: Path, dataset: str, recipe: Recipe) -> tuple[tuple[WrittenSha
     worker = IngestWorker(IngestJob(dataset_uri=dataset, recipe=recipe))
     counted = worker._estimator = Counted(worker._estimator)  # type: ignore[arg-type, assignment]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tasks.ingest._worker, "iterate_frames", counted.decode)
+        patch.setattr(tasks.ingest.worker, "iterate_frames", counted.decode)
         work = worker.run(video)
     assert work.rejection is None
     return work.shards, counted

@@ -11,10 +11,11 @@ import pytest
 import torch
 from torch import Tensor
 
-from tasks.dataset import open_dataset
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.ingest import make_recipe, prepare_ingest, run_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
 from tasks.weights.optical_flow import build_estimator
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.small_footage import IN_THIS_PROCESS

@@ -10,18 +10,23 @@ import cv2
 import numpy as np
 import pytest
 
-from pipelines.runtime import EXPERIMENTS
-from tasks.dataset import open_dataset, remove_videos
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.kept import kept_sentence
+from tasks.dataset.publish import remove_videos
 from tasks.dataset.rows import time_range
-from tasks.experiment import load_experiment
-from tasks.footage import INTERLEAVED, discover, iterate_frames
-from tasks.ingest import _allowance, _rows, make_recipe, prepare_ingest, run_ingest
-from tasks.ingest._excerpts import find_excerpts
-from tasks.ingest_options import IngestPolicy, RecipeRequest
+from tasks.experiment.config import load_experiment
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
+from tasks.footage.libraries import INTERLEAVED
+from tasks.ingest import allowance, rows
+from tasks.ingest.excerpts import find_excerpts
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
 from tasks.inspection.verify import verify_dataset
-from tasks.promotion import new_share
-from tasks.settings import Settings
+from tasks.promotion.ledger import new_share
 from tests.tasks.ingest.test_excerpts import RATE, SCENE, ingest, problems, write, yard
 
 FRAMES = RecipeRequest(excerpts=True, estimator="none")
@@ -68,9 +73,9 @@ def test_a_recording_that_grows_keeps_its_excerpts_and_their_flow_and_adds_those
         return stored_times(tmp_path / "d"), len(flows)
 
     flows = []
-    encode = _rows.encode_flow
-    monkeypatch.setattr(_rows, "encode_flow", lambda *given: flows.append(given) or encode(*given))
-    monkeypatch.setattr(_allowance, "TRAINING_FRAMES", 0)
+    encode = rows.encode_flow
+    monkeypatch.setattr(rows, "encode_flow", lambda *given: flows.append(given) or encode(*given))
+    monkeypatch.setattr(allowance, "TRAINING_FRAMES", 0)
     parts = [Path(write(tmp_path / "part.ts", yard(40, passages))).read_bytes() for passages in ([8, 30], [20])]
     video = tmp_path / "day.ts"
     (first,), num_flows = grow(40)
@@ -109,8 +114,8 @@ def test_no_clip_spans_a_pause_and_the_stated_time_is_the_stored_one(tmp_path, r
 
 @pytest.mark.slow
 def test_a_dataset_keeps_more_until_it_has_what_a_training_reads(tmp_path, monkeypatch):
-    assert load_experiment("gwm", EXPERIMENTS).teacher.max_frames == _allowance.TRAINING_FRAMES
-    monkeypatch.setattr(_allowance, "TRAINING_FRAMES", 70 * RATE)
+    assert load_experiment("gwm", EXPERIMENTS).teacher.max_frames == allowance.TRAINING_FRAMES
+    monkeypatch.setattr(allowance, "TRAINING_FRAMES", 70 * RATE)
     dataset = str(tmp_path / "d")
     videos = [
         write(tmp_path / f"{seconds}.mp4", yard(seconds, range(1, seconds, 4 - n)))

@@ -9,16 +9,17 @@ from typing import Any
 import pytest
 
 from model.methods.amd import AmdConfig
-from tasks.dataset import open_dataset
+from tasks.base.errors import DatasetError, InputError
+from tasks.base.options import RecipeRequest
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.describe import describe_dataset
-from tasks.errors import DatasetError, InputError
-from tasks.ingest import make_recipe, prepare_ingest
-from tasks.ingest_options import RecipeRequest
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
 from tasks.inspection.verify import verify_dataset
-from tasks.storage import location
-from tasks.training import train
+from tasks.storage.location import location
+from tasks.training.driver.train import train
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, ingest_here, write_clip
 from tests.tasks.support.training_data import local_settings, tiny_experiment
 

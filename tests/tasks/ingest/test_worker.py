@@ -15,19 +15,15 @@ from torch import Tensor
 
 from model.errors import WeightsError
 from model.optical_flow.dis import DisEstimator
-from tasks.dataset import SCHEMA_VERSION
+from tasks.base.errors import InputError
+from tasks.base.options import RecipeRequest
 from tasks.dataset.flow_codec import decode_flow
-from tasks.errors import InputError
-from tasks.footage import Frame
-from tasks.ingest import (
-    IngestJob,
-    IngestWorker,
-    frame_rows,
-    make_recipe,
-    prepare_ingest,
-    run_ingest,
-)
-from tasks.ingest_options import RecipeRequest
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.footage.frames import Frame
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.rows import frame_rows
+from tasks.ingest.worker import IngestJob, IngestWorker
 from tests.tasks.support.small_footage import HEIGHT, IN_THIS_PROCESS, RECIPE, WIDTH, pictures, write_clip
 
 
@@ -116,7 +112,7 @@ class _FarEstimator:
 
 
 def test_optical_flow_that_was_cut_is_counted_in_the_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.ingest._worker.estimator_of", lambda job: _FarEstimator(2.0))
+    monkeypatch.setattr("tasks.ingest.worker.estimator_of", lambda job: _FarEstimator(2.0))
     dataset = str(tmp_path / "dataset")
     plan = prepare_ingest([str(write_clip(tmp_path / "clip", 3, 0))], dataset, RECIPE)
     (outcome,) = run_ingest(plan, dataset, IN_THIS_PROCESS).videos
@@ -125,7 +121,7 @@ def test_optical_flow_that_was_cut_is_counted_in_the_report(tmp_path: Path, monk
 
 
 def test_an_estimator_that_fails_stores_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.ingest._worker.estimator_of", lambda job: _FarEstimator(float("nan")))
+    monkeypatch.setattr("tasks.ingest.worker.estimator_of", lambda job: _FarEstimator(float("nan")))
     dataset = str(tmp_path / "dataset")
     plan = prepare_ingest([str(write_clip(tmp_path / "clip", 3, 0))], dataset, RECIPE)
     with pytest.raises(InputError, match="NaN or infinity"):

@@ -7,11 +7,11 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from tasks.dataset import open_dataset
+from tasks.base.errors import DatasetError, Rejection
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.describe import describe_dataset
 from tasks.dataset.rejections import record_rejected
 from tasks.dataset.rows import read_rows
-from tasks.errors import DatasetError, Rejection
 from tests.decoded import frames_of, write_bytes
 from tests.tasks.decoding.test_damage import PACKET, scene
 from tests.tasks.support.small_footage import ingest_here, write_clip

@@ -13,11 +13,11 @@ import yaml
 from pycocotools import mask as coco_mask
 from pycocotools.coco import COCO
 
-from model.masks import iou
-from tasks.dataset import open_dataset
+from model.masks.shapes import iou
+from tasks.base.errors import DatasetError, InputError, StorageError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
-from tasks.errors import DatasetError, InputError, StorageError
-from tasks.inspection._detection_frames import (
+from tasks.inspection.detection_frames import (
     SPLITS,
     Frame,
     _frames_with_whole_objects,
@@ -25,10 +25,10 @@ from tasks.inspection._detection_frames import (
     split_frames,
     within_budget,
 )
-from tasks.inspection._outlines import outlines_in
 from tasks.inspection.export import export_dataset
+from tasks.inspection.outlines import outlines_in
 from tasks.segmentation.measures import Seen
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip
 
 pytestmark = pytest.mark.filterwarnings("ignore:__array__ implementation:DeprecationWarning")  # of pycocotools

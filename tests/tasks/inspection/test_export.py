@@ -14,13 +14,14 @@ import pytest
 import webdataset as wds
 from webdataset import tariterators
 
-from tasks.dataset import DatasetSnapshot, open_dataset
+from tasks.base.errors import DatasetError, InputError, NewerReleaseError, StorageError
+from tasks.base.release import VERSION
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.rows import read_rows
-from tasks.errors import DatasetError, InputError, NewerReleaseError, StorageError
+from tasks.dataset.snapshot import DatasetSnapshot
 from tasks.inspection.export import PLAN_FILE, export_dataset, flo_bytes
-from tasks.release import VERSION
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, WIDTH, ingest_here, write_clip
 
 NUM_FRAMES = 5

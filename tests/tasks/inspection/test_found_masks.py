@@ -11,14 +11,15 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from tasks.dataset import DatasetSnapshot, open_dataset
+from tasks.base.errors import DatasetError, StorageError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.describe import describe_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, read_masks, write_masks
-from tasks.errors import DatasetError, StorageError
+from tasks.dataset.snapshot import DatasetSnapshot
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import TILE_HEIGHT, write_preview
 from tasks.inspection.verify import verify_dataset
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.tasks.inspection.test_preview import pictures_of
 from tests.tasks.support.small_footage import HEIGHT, IN_THIS_PROCESS, WIDTH, ingest_here, write_clip
 

@@ -13,9 +13,9 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from tasks.dataset import open_dataset
+from tasks.dataset.catalog import open_dataset
 from tasks.inspection.preview import NUM_FRAMES, TILE_HEIGHT, spread, spread_frames, write_preview
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.tasks.evaluation.test_report import Links
 from tests.tasks.support.small_footage import HEIGHT, WIDTH, ingest_here, write_clip
 

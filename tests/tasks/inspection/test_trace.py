@@ -11,15 +11,15 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from tasks.dataset import open_dataset
-from tasks.errors import DatasetError, InputError, ModelNotFoundError
+from tasks.base.errors import DatasetError, InputError, ModelNotFoundError
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.inspection.trace import Link, Trace, trace
-from tasks.registry import Provenance
-from tasks.segmentation import segment
+from tasks.registry.model_files import Provenance
 from tasks.segmentation.provenance import read_chunk
-from tasks.segmentation.results._png import png_bytes
-from tasks.settings import Settings
-from tasks.storage import hash_bytes
+from tasks.segmentation.results.png import png_bytes
+from tasks.segmentation.runs.segment import segment
+from tasks.storage.hashing import hash_bytes
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.support.moving_square import ColourMethod, loaded
 from tests.tasks.support.predictors import in_memory

@@ -13,24 +13,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tasks.dataset import StoredVideo, open_dataset
+from tasks.base.errors import FootageError, InputError
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.describe import describe_dataset
 from tasks.dataset.flow_codec import encode_flow
+from tasks.dataset.snapshot import StoredVideo
 from tasks.dataset.writer import FrameRow
-from tasks.errors import FootageError, InputError
-from tasks.inspection._rebuild import (
-    MAX_FLOW_DIFFERENCE_PX,
-    Comparison,
-    RebuildJob,
-    RebuildWorker,
-    VideoToRebuild,
-)
-from tasks.inspection._shards import Problem, check_shards
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
+from tasks.inspection.rebuild import MAX_FLOW_DIFFERENCE_PX, Comparison, RebuildJob, RebuildWorker, VideoToRebuild
+from tasks.inspection.shards import Problem, check_shards
 from tasks.inspection.verify import choose_sample, sample_size, verify_dataset
-from tasks.settings import Settings
-from tasks.storage import hash_bytes, location
+from tasks.storage.hashing import hash_bytes
+from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip
 from tests.video_files import write_video
 
@@ -146,7 +142,7 @@ def test_footage_that_is_gone_changed_or_unreadable_is_named(
     def reject(*_: object) -> None:
         raise FootageError("timeout", "too slow")
 
-    monkeypatch.setattr("tasks.inspection._rebuild.iterate_frames", reject)
+    monkeypatch.setattr("tasks.inspection.rebuild.iterate_frames", reject)
     assert rebuild(place, "encoded").keys() == {"source_rejected"}
 
 
@@ -155,7 +151,7 @@ def test_footage_that_is_gone_changed_or_unreadable_is_named(
 def test_shots_are_rebuilt_at_their_stored_boundaries(tmp_path: Path, missing: int | None) -> None:
     source = write_video(tmp_path / "a.mp4", list(pictures(9, 1)))
     with pytest.MonkeyPatch.context() as patch:  # a detector that saw cuts where there are none
-        patch.setattr("tasks.ingest._worker.split_into_shots", lambda frames: (islice(frames, 3) for _ in range(3)))
+        patch.setattr("tasks.ingest.worker.split_into_shots", lambda frames: (islice(frames, 3) for _ in range(3)))
         dataset = ingest_here(source, str(tmp_path / "dataset"), RECIPE.model_copy(update={"shots": "on"}))
     (video,) = open_dataset(dataset).videos
     video = replace(video, shards=tuple(shard for shard in video.shards if shard.shot != missing))

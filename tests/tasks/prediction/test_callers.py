@@ -10,18 +10,20 @@ import numpy as np
 import pytest
 
 import gwm
-from tasks.dataset import open_dataset
-from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
+from tasks.dataset.catalog import open_dataset
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.experiment import resolve_experiment
-from tasks.footage.rendering import random_scene
-from tasks.prediction import PredictorSpec
-from tasks.promotion._compare import Comparison
-from tasks.registry import load_model, read_model_files
+from tasks.evaluation.evaluate import evaluate
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.scores import LABEL_FREE
+from tasks.experiment.config import resolve_experiment
+from tasks.prediction.spec import PredictorSpec
+from tasks.promotion.compare import Comparison
+from tasks.registry.model_files import load_model, read_model_files
 from tasks.segmentation.dataset import segment_dataset
 from tasks.served_model import ServedModel
-from tasks.training import plan_training
-from tasks.weights import GWM_MODEL, MOTION_MODEL, THINGS_MODEL
+from tasks.synthetic.random_scenes import random_scene
+from tasks.training.plans import plan_training
+from tasks.weights.bundled import GWM_MODEL, MOTION_MODEL, THINGS_MODEL
 from tests.tasks.segmentation.test_dataset import HERE, ingest_here
 from tests.tasks.support import training_data
 from tests.tasks.support.moving_square import write_davis

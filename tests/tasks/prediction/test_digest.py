@@ -11,11 +11,16 @@ from typing import Any
 
 import pytest
 
-from model.methods import ThingsConfig
-from model.video import PredictorConfig, Sam2Tracking, presets
-from tasks.prediction import PredictorSpec
-from tasks.registry import _digest, read_model_files, realtime_files
-from tasks.weights import CLICK_NETWORK, CLICK_WEIGHTS, DETECTOR_NETWORK, MOTION_MODEL, NAMED_WEIGHTS, THINGS_MODEL
+from model.methods.things import ThingsConfig
+from model.video import presets
+from model.video.config import PredictorConfig
+from model.video.tracking.sam2 import Sam2Tracking
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry import digest
+from tasks.registry.bundled import realtime_files
+from tasks.registry.model_files import read_model_files
+from tasks.weights.bundled import CLICK_NETWORK, DETECTOR_NETWORK, MOTION_MODEL, THINGS_MODEL
+from tasks.weights.catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS
 from tests.tasks.support.tiny_models import saved_model
 
 BUNDLED = MOTION_MODEL.parent
@@ -30,17 +35,17 @@ PRESETS = {name: each for name, each in vars(presets).items() if isinstance(each
 def moved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A copy of the bundled weights, which digests read instead."""
     folder = shutil.copytree(BUNDLED, tmp_path / "moved")
-    describe = _digest._describe_checkpoint.__wrapped__
-    monkeypatch.setattr(_digest, "_describe_checkpoint", lambda path: describe(folder / path.name))
-    monkeypatch.setattr("tasks.registry._model_files.MOTION_MODEL", folder / MOTION_MODEL.name)
+    describe = digest._describe_checkpoint.__wrapped__
+    monkeypatch.setattr(digest, "_describe_checkpoint", lambda path: describe(folder / path.name))
+    monkeypatch.setattr("tasks.registry.model_files.MOTION_MODEL", folder / MOTION_MODEL.name)
     return folder
 
 
 def retrain(file: Path) -> None:
-    before = _digest.sha256_of(file)
+    before = digest.sha256_of(file)
     file.write_bytes(file.read_bytes() + b" ")
     if (description := file.with_name("model.json")).exists():
-        description.write_text(description.read_text().replace(before, _digest.sha256_of(file)))
+        description.write_text(description.read_text().replace(before, digest.sha256_of(file)))
 
 
 @pytest.mark.parametrize("name", WEIGHTS)
@@ -71,7 +76,7 @@ def test_no_path_is_in_the_digest(request: pytest.FixtureRequest) -> None:
     first, moved, other = (
         ThingsConfig(features=path, features_sha256=64 * digit) for path, digit in ("a0", "b0", "a1")
     )
-    assert _digest.values_of(first) == _digest.values_of(moved) != _digest.values_of(other)
+    assert digest.values_of(first) == digest.values_of(moved) != digest.values_of(other)
 
 
 def test_sam2_and_the_release_are_in_the_digest(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,7 +84,7 @@ def test_sam2_and_the_release_are_in_the_digest(monkeypatch: pytest.MonkeyPatch)
     digests = {spec.digest}
     monkeypatch.setitem(NAMED_WEIGHTS, CLICK_WEIGHTS, replace(NAMED_WEIGHTS[CLICK_WEIGHTS], sha256="0" * 64))
     digests.add(replace(spec).digest)
-    monkeypatch.setattr("tasks.prediction._spec.RELEASE", "9.0.0")
+    monkeypatch.setattr("tasks.prediction.spec.RELEASE", "9.0.0")
     assert replace(spec).digest not in digests
     assert len(digests) == 2
 
@@ -99,4 +104,4 @@ def test_every_value_of_a_shipped_preset_is_in_the_digest(name: str) -> None:
     configs = [PRESETS[name], *variants(PRESETS[name])]
     files = read_model_files(None)
     assert len({PredictorSpec(preset=each, shipped=each, files=files).digest for each in configs}) == len(configs) > 5
-    assert " at 0x" not in repr(_digest.values_of(PRESETS[name]))  # which would differ in the next process
+    assert " at 0x" not in repr(digest.values_of(PRESETS[name]))  # which would differ in the next process

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.prediction import memory_clip
-from tasks.prediction._duplicates import DuplicateScan, find_duplicates, frame_changes
-from tasks.segmentation.results._result_folder import RESULT_FILE
+from tasks.prediction.clips import memory_clip
+from tasks.prediction.duplicates import DuplicateScan, find_duplicates, frame_changes
+from tasks.segmentation.results.result_folder import RESULT_FILE
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.segmentation.runs.test_without_model import read_masks, run
 

@@ -7,11 +7,14 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from model.video import ChunkResult, Networks, Pipeline, PredictorConfig, ProbabilitySpool, VideoPredictor
 from model.video.camera import CameraEstimation
+from model.video.chunk import ChunkResult, Networks, Pipeline
+from model.video.config import PredictorConfig
+from model.video.predictor import VideoPredictor
+from model.video.spool import ProbabilitySpool
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.prediction._clips import memory_clip, segment_chunks
-from tasks.registry import load_motion_model
+from tasks.prediction.clips import memory_clip, segment_chunks
+from tasks.registry.model_files import load_motion_model
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -28,7 +31,7 @@ class Counting(Pipeline):
 
 
 def test_the_chunks_of_a_shot_pass_through_one_function(monkeypatch):
-    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 3)
+    monkeypatch.setattr("tasks.prediction.clips.MAX_CHUNK_FRAMES", 3)
     frames = [np.full((32, 96, 3), 100, np.uint8) for _ in range(6)]
     for number, frame in enumerate(frames):
         frame[10:20, 10 + 4 * number : 20 + 4 * number] = 250

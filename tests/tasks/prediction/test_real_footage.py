@@ -10,7 +10,7 @@ import pytest
 from numpy.typing import NDArray
 
 import gwm
-from tasks.registry import THINGS_MODEL
+from tasks.weights.bundled import THINGS_MODEL
 from tests.shared import SHARED, shared_or_skip
 
 pytestmark = [pytest.mark.shared, pytest.mark.usefixtures("pretrained_weights")]

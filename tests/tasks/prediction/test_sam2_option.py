@@ -10,22 +10,24 @@ import pytest
 
 import gwm
 from model.errors import InputError
-from tasks.evaluation import EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.footage.rendering import random_scene
-from tasks.prediction import PredictorSpec, choose_preset
+from tasks.evaluation.evaluate import evaluate
+from tasks.evaluation.job import EvaluationJob
+from tasks.prediction.networks import choose_preset
+from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.dataset import mask_method
 from tasks.segmentation.provenance import read_chunk
-from tasks.segmentation.results import CorrectedClip, write_corrected
-from tasks.weights import MOTION_MODEL
+from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
+from tasks.synthetic.random_scenes import random_scene
+from tasks.weights.bundled import MOTION_MODEL
 from tests.model.video.test_sam2_tracking import ColourSam2
 from tests.tasks.support.moving_square import write_davis
 
 
 @pytest.fixture(autouse=True)
 def _without_download(monkeypatch):
-    monkeypatch.setattr("tasks.prediction._presets.fetch_weights", lambda *_, **__: SimpleNamespace(path=None))
-    monkeypatch.setattr("tasks.prediction._presets.read_sam2", lambda *_: ColourSam2())
+    monkeypatch.setattr("tasks.prediction.networks.fetch_weights", lambda *_, **__: SimpleNamespace(path=None))
+    monkeypatch.setattr("tasks.prediction.networks.read_sam2", lambda *_: ColourSam2())
 
 
 def test_presets_and_stored_names():

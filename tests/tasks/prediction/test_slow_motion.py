@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from model.video import presets
-from tasks.prediction import PredictorSpec
+from tasks.prediction.spec import PredictorSpec
 from tests.shared import SHARED
 
 

@@ -5,20 +5,22 @@ import pytest
 import torch
 
 import gwm
-from model.methods import RealtimeConfig, build_method
+from model.methods import build_method
+from model.methods.realtime import RealtimeConfig
 from model.video.camera import CameraEstimation
 from model.video.foreground import ForegroundDetection, ForegroundDetector
-from pipelines.runtime import EXPERIMENTS
-from tasks.errors import InputError
-from tasks.experiment import ExperimentConfig, load_experiment
-from tasks.experiment_upgrade import upgraded
-from tasks.prediction import preset_of_method
-from tasks.registry import Provenance, load_model, realtime_files, save_model, unpack_weights
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.errors import InputError
+from tasks.experiment.config import ExperimentConfig, load_experiment
+from tasks.experiment.upgrade import upgraded
+from tasks.prediction.networks import preset_of_method
+from tasks.registry.bundled import realtime_files
+from tasks.registry.model_files import Provenance, load_model, save_model, unpack_weights
 from tasks.served_model import ServedModel
-from tasks.storage import location
-from tasks.training import train
-from tasks.training._internal import inherited_overrides
-from tasks.watch._models import load_watch_model
+from tasks.storage.location import location
+from tasks.training.driver.continuation import inherited_overrides
+from tasks.training.driver.train import train
+from tasks.watch.models import load_watch_model
 from tests.tasks.support.training_data import HEIGHT, WIDTH, local_settings, square_of, textured_frame, write_dataset
 
 

@@ -5,18 +5,19 @@ import numpy as np
 import pytest
 
 from model.metrics.quality import mask_quality
-from model.video import changes_in
-from pipelines.runtime import EXPERIMENTS
-from tasks.dataset import open_dataset
+from model.video.change import changes_in
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.keyframes import training_views
 from tasks.dataset.pseudo_labels import write_pseudo_labels
-from tasks.experiment import load_experiment
-from tasks.promotion._compare import Comparison
-from tasks.promotion._cues import CueExtractor, score_masks
-from tasks.promotion._excerpts import Segmented, choose_excerpts
-from tasks.promotion._pictures import ADDED, REMOVED, difference_picture
-from tasks.registry import realtime_files
-from tasks.training import plan_training, teacher_key
+from tasks.experiment.config import load_experiment
+from tasks.promotion.compare import Comparison
+from tasks.promotion.cues import CueExtractor, score_masks
+from tasks.promotion.excerpts import Segmented, choose_excerpts
+from tasks.promotion.pictures import ADDED, REMOVED, difference_picture
+from tasks.registry.bundled import realtime_files
+from tasks.training.data.teachers import teacher_key
+from tasks.training.plans import plan_training
 from tests.tasks.support.training_data import local_settings, textured_frame, write_dataset
 
 
@@ -90,7 +91,7 @@ def test_a_clear_outcome_needs_few_excerpts_and_the_teacher_does_not_run_again(t
         labels = (each.read_labels(teacher_key(plan.teacher)) for each in excerpts)
         return [Segmented(masks=each.masks & False, ids=[0 * ids for ids in each.ids]) for each in labels]
 
-    monkeypatch.setattr("tasks.promotion._compare.segment_excerpts", find_nothing)
+    monkeypatch.setattr("tasks.promotion.compare.segment_excerpts", find_nothing)
     gate = Comparison(realtime_files(), plan, pins, local_settings(tmp_path))
     evidence, _ = gate.against(None)
     assert (len(gate.excerpts), len(segmented), len(evidence.clips)) == (10, 8, 8)

@@ -6,8 +6,9 @@ import numpy as np
 import pytest
 from scipy.stats import t, ttest_1samp
 
-from tasks.promotion import BenchmarkScores, DecisionRecord, GateRule, decide, paired_difference
-from tasks.promotion._decide import is_clear
+from tasks.promotion.decide import decide, is_clear, paired_difference
+from tasks.promotion.evidence import BenchmarkScores, GateRule
+from tasks.promotion.record import DecisionRecord
 from tests.tasks.promotion.test_former_rule import compared, students
 
 RULE = GateRule()

@@ -7,9 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from tasks.promotion import BenchmarkScores, DecisionRecord, Evidence, GateRule, MaskMeasures, MeasuredClip
-from tasks.promotion._former_rule import confidence_in
-from tasks.promotion._former_rule import former_decision as decide
+from tasks.promotion.earlier_rules import confidence_in
+from tasks.promotion.earlier_rules import former_decision as decide
+from tasks.promotion.evidence import BenchmarkScores, Evidence, GateRule, MaskMeasures, MeasuredClip
+from tasks.promotion.record import DecisionRecord
 
 RULE = GateRule(confidence=0.7, min_gain=0.005)
 

@@ -11,19 +11,19 @@ import pytest
 
 import gwm
 from model.networks.frozen_vit import FrozenVit
-from model.video import VideoPredictor
 from model.video.cues.motion import MotionSegmentation
-from pipelines.runtime import EXPERIMENTS
-from tasks.dataset import open_dataset
+from model.video.predictor import VideoPredictor
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.errors import StorageError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.gate_cache import evict_unused
-from tasks.distillation import label_datasets
-from tasks.errors import StorageError
-from tasks.experiment import load_experiment
-from tasks.promotion._compare import Comparison
-from tasks.registry import read_model_files
-from tasks.storage import Location, location
-from tasks.training import plan_training
-from tasks.weights import GWM_MODEL, MOTION_MODEL
+from tasks.experiment.config import load_experiment
+from tasks.labelling.cache import label_datasets
+from tasks.promotion.compare import Comparison
+from tasks.registry.model_files import read_model_files
+from tasks.storage.location import Location, location
+from tasks.training.plans import plan_training
+from tasks.weights.bundled import GWM_MODEL, MOTION_MODEL
 from tests.model.video.staged_clips import CLIPS
 from tests.tasks.prediction.test_callers import gate_of
 from tests.tasks.segmentation.test_dataset import HERE, ingest_here

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tasks.errors import InputError, StorageError
-from tasks.promotion import (
-    Decision,
-    DecisionRecord,
+from tasks.base.errors import InputError, StorageError
+from tasks.base.settings import Settings
+from tasks.promotion import ledger
+from tasks.promotion.evidence import Decision
+from tasks.promotion.ledger import (
     apply_decision,
     delete_rejected_versions,
     promote,
@@ -19,11 +20,10 @@ from tasks.promotion import (
     roll_back,
     runner_up,
 )
-from tasks.promotion import _ledger as ledger
-from tasks.registry import CHAMPION, PREVIOUS, list_models
-from tasks.registry._internal import find_damage
+from tasks.promotion.record import DecisionRecord
 from tasks.registry.cameras import CAMERAS
-from tasks.settings import Settings
+from tasks.registry.registry import find_damage
+from tasks.registry.versions import CHAMPION, PREVIOUS, list_models
 from tests.tasks.promotion.test_decide import gains, on_camera
 from tests.tasks.support.training_data import local_settings
 
@@ -31,9 +31,9 @@ from tests.tasks.support.training_data import local_settings
 @pytest.fixture
 def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     """An MLflow with three versions of a model, without files, and no champion."""
-    from tasks.registry._runs import mlflow_client
+    from tasks.registry.runs import mlflow_client
 
-    monkeypatch.setattr("tasks.registry._internal.find_damage", lambda *_: None)
+    monkeypatch.setattr("tasks.registry.registry.find_damage", lambda *_: None)
     settings = local_settings(tmp_path)
     client = mlflow_client(settings)
     client.create_registered_model("birds")
@@ -166,7 +166,7 @@ def test_a_decision_has_the_measures_of_both_models_for_all_footage_and_per_came
 
 
 def test_a_version_without_files_is_not_promoted(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.registry._internal.find_damage", find_damage)
+    monkeypatch.setattr("tasks.registry.registry.find_damage", find_damage)
     with pytest.raises(InputError, match="the files of models:/birds/2 are missing"):
         promote("models:/birds/2", "", settings)
 

@@ -9,12 +9,15 @@ from datetime import UTC, datetime
 import numpy as np
 import pytest
 
-from pipelines.runtime import EXPERIMENTS
-from tasks.dataset import DatasetSnapshot, Recipe, StoredShard, StoredVideo
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.snapshot import DatasetSnapshot, StoredShard, StoredVideo
 from tasks.dataset.windows import camera_of, sample_windows
-from tasks.experiment import load_experiment
-from tasks.promotion import Evidence, GateRule, MeasuredClip, _excerpts, decide
-from tasks.training import plan_training
+from tasks.experiment.config import load_experiment
+from tasks.promotion import excerpts as excerpts_module
+from tasks.promotion.decide import decide
+from tasks.promotion.evidence import Evidence, GateRule, MeasuredClip
+from tasks.training.plans import plan_training
 from tests.tasks.promotion.test_former_rule import made
 
 RECIPE = Recipe(schema_version=2)
@@ -27,7 +30,7 @@ def plan():
 
 @pytest.fixture(autouse=True)
 def _without_frames(monkeypatch):
-    monkeypatch.setattr(_excerpts, "_with_context", lambda window: range(window.clip.num_frames))
+    monkeypatch.setattr(excerpts_module, "_with_context", lambda window: range(window.clip.num_frames))
 
 
 def recording(seed, number, folder="/street", num_excerpts=4, num_frames=250):
@@ -53,8 +56,8 @@ def dataset_of(videos):
 def gate(plan, earlier, new):
     now = dataset_of([*earlier, *new])
     plan = replace(plan, sample=sample_windows([now], plan.max_frames))
-    known = _excerpts.Known.of(now, dataset_of(earlier))
-    return plan.sample, _excerpts.choose_excerpts(plan, [], max_excerpts=48, num_scored=8, known=known)[0]
+    known = excerpts_module.Known.of(now, dataset_of(earlier))
+    return plan.sample, excerpts_module.choose_excerpts(plan, [], max_excerpts=48, num_scored=8, known=known)[0]
 
 
 def num_promoted(plan, num_recordings, num_new, folder, true_gain):

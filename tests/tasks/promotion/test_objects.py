@@ -4,9 +4,9 @@ import cv2
 import numpy as np
 import pytest
 
-from model.video._internal import Footage
-from tasks.promotion._objects import ObjectScoring
-from tasks.training._internal import Motion
+from model.video.footage import Footage
+from tasks.promotion.objects import ObjectScoring
+from tasks.training.detector.motion import Motion
 
 SIZE = (144, 256)
 FRAMES = range(20)

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 from tests.tasks.support.training_data import local_settings
 
 

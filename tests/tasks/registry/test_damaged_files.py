@@ -9,9 +9,10 @@ import numpy as np
 import pytest
 
 import gwm
-from tasks.errors import WeightsError
-from tasks.registry import load_model, resolve_model
-from tasks.storage import location
+from tasks.base.errors import WeightsError
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
+from tasks.storage.location import location
 from tests.tasks.support.tiny_models import saved_model
 
 DESCRIPTION, WEIGHTS = "model.json", "model.safetensors"

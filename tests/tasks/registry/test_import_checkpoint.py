@@ -17,13 +17,14 @@ from model.methods.released import read_released
 from model.networks.maskformer import MaskFormerConfig
 from model.networks.released_names import convert_released_head
 from model.weights import sha256_of
-from tasks.errors import GwmError, InputError, ModelNotFoundError
-from tasks.experiment import resolve_experiment
-from tasks.registry._model_files import load_model
-from tasks.registry._registry import list_models, resolve_model
-from tasks.registry._runs import mlflow_client
+from tasks.base.errors import GwmError, InputError, ModelNotFoundError
+from tasks.base.settings import Settings
+from tasks.experiment.config import resolve_experiment
 from tasks.registry.imports import ImportedCheckpoint, ImportRequest, import_checkpoint
-from tasks.settings import Settings
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
+from tasks.registry.runs import mlflow_client
+from tasks.registry.versions import list_models
 from tasks.weights.backbones import load_backbone
 from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import (

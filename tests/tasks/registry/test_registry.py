@@ -10,24 +10,16 @@ import pytest
 import torch
 
 from model.methods import build_method
-from tasks.errors import InputError, ModelNotFoundError
-from tasks.registry import (
-    delete_version,
-    find_alias,
-    find_version,
-    list_models,
-    log_model,
-    register_model,
-    resolve_model,
-    set_alias,
-)
-from tasks.registry._model_files import Provenance, load_model, save_model
-from tasks.registry._quick_lookup import quick_version
-from tasks.registry._registry import MODELS_KEPT
-from tasks.registry._runs import find_or_create_run, open_run
+from tasks.base.errors import InputError, ModelNotFoundError
+from tasks.base.settings import Settings
+from tasks.registry.model_files import Provenance, load_model, save_model
+from tasks.registry.pyfunc import log_model
+from tasks.registry.quick_lookup import quick_version
+from tasks.registry.registry import MODELS_KEPT, register_model, resolve_model
+from tasks.registry.runs import find_or_create_run, open_run
+from tasks.registry.versions import delete_version, find_alias, find_version, list_models, set_alias
 from tasks.served_model import ServedModel
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import frame_of, local_settings, tiny_experiment
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import torch
 
-from tasks.errors import WeightsError
-from tasks.registry import load_model
+from tasks.base.errors import WeightsError
 from tasks.registry.imports import ImportRequest, import_checkpoint
+from tasks.registry.model_files import load_model
 from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import released_segmenter
 from tests.tasks.support.training_data import local_settings

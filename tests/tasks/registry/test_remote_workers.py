@@ -17,11 +17,13 @@ import torch
 from ray.cluster_utils import Cluster
 
 import gwm
+from tasks.base.settings import Settings
 from tasks.compute.start_node import wait_for_nodes
-from tasks.prediction import PredictorSpec
-from tasks.registry import find_or_create_run, log_model, register_model
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry.pyfunc import log_model
+from tasks.registry.registry import register_model
+from tasks.registry.runs import find_or_create_run
+from tasks.storage.location import location
 from tests.architecture import ROOT
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model
@@ -93,9 +95,9 @@ import sys
 from unittest.mock import patch
 from tasks.compute.cluster import ray_session
 from tasks.compute.start_node import wait_for_nodes
-from tasks.errors import ConfigError
+from tasks.base.errors import ConfigError
 from tasks.ingest import make_recipe, prepare_ingest, run_ingest
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 from tasks.training import train
 from tests.tasks.support.training_data import kill_experiment
 
@@ -113,7 +115,7 @@ with ray_session(settings):
     refused(lambda: run_ingest(prepare_ingest([footage], hidden, make_recipe()), hidden, settings))
     on_cpu = settings.model_copy(update={"device": "cpu"})
     refused(lambda: train(experiment, dataset, None, on_cpu))
-    with patch("tasks.training.driver._ray_train.check_paths"):  # as for a node that joins later
+    with patch("tasks.training.driver.ray_train.check_paths"):  # as for a node that joins later
         refused(lambda: train(experiment, dataset, None, on_cpu))
     print(train(experiment, dataset, None, settings.model_copy(update={"runs_uri": shared})).unsent)
 """

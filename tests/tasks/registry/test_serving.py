@@ -30,23 +30,17 @@ from packaging.requirements import Requirement
 from PIL import Image
 
 from pipelines.runtime.servers import answer
-from tasks.dataset import DatasetPin
-from tasks.errors import InputError
-from tasks.registry import (
-    RegisteredModel,
-    find_or_create_run,
-    list_models,
-    load_model,
-    log_model,
-    register_model,
-    resolve_model,
-)
-from tasks.registry._internal import read_request
-from tasks.registry._pyfunc import REQUIREMENTS
-from tasks.registry._runs import mlflow_client
+from tasks.base.errors import InputError
+from tasks.base.settings import Settings
+from tasks.dataset.snapshot import DatasetPin
+from tasks.registry.model_files import load_model
+from tasks.registry.pyfunc import REQUIREMENTS, log_model
+from tasks.registry.registry import register_model, resolve_model
+from tasks.registry.request_limits import read_request
+from tasks.registry.runs import find_or_create_run, mlflow_client
+from tasks.registry.versions import RegisteredModel, list_models
 from tasks.served_model import ServedModel
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.storage.location import location
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port
 from tests.tasks.support.tiny_models import saved_model

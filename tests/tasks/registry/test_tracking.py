@@ -11,15 +11,9 @@ import pytest
 from sqlalchemy import event
 from sqlalchemy.engine import Engine
 
-from tasks.errors import ConfigError, StorageError
-from tasks.registry._runs import (
-    MetricPoint,
-    PendingPoints,
-    TrackedRun,
-    find_or_create_run,
-    mlflow_client,
-)
-from tasks.settings import Settings
+from tasks.base.errors import ConfigError, StorageError
+from tasks.base.settings import Settings
+from tasks.registry.runs import MetricPoint, PendingPoints, TrackedRun, find_or_create_run, mlflow_client
 from tests.tasks.support.training_data import local_settings
 
 POINTS = [
@@ -130,7 +124,7 @@ def test_a_full_disk_is_one_line(settings: Settings, caplog: pytest.LogCaptureFi
 def test_two_processes_open_a_new_store_at_once(tmp_path: Path) -> None:
     code = (
         "import sys, mlflow.store.tracking.sqlalchemy_store; from tasks.registry import list_models; "
-        "from tasks.settings import Settings; print(flush=True); input(); list_models(Settings(home=sys.argv[1]))"
+        "from tasks.base.settings import Settings; print(flush=True); input(); list_models(Settings(home=sys.argv[1]))"
     )
     command = [sys.executable, "-c", code, str(tmp_path)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}

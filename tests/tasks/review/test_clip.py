@@ -10,13 +10,13 @@ import numpy as np
 import pytest
 
 import gwm
-from model.masks import PackedRegion
-from tasks.errors import FootageError, InputError
-from tasks.inspection import trace
-from tasks.object_options import ObjectOptions
-from tasks.review.corrections._clip import ClipReview
-from tasks.review.corrections._corrections import Click, Delete, Join, Name, Prompt, Split, new_id, object_names
-from tasks.settings import Settings
+from model.masks.regions import PackedRegion
+from tasks.base.errors import FootageError, InputError
+from tasks.base.object_options import ObjectOptions
+from tasks.base.settings import Settings
+from tasks.inspection.trace import trace
+from tasks.review.corrections.clip import ClipReview
+from tasks.review.corrections.corrections import Click, Delete, Join, Name, Prompt, Split, new_id, object_names
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
 NUM_FRAMES = 6

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from model.masks import PackedRegion
-from tasks.errors import InputError, NewerReleaseError
-from tasks.review.corrections._corrections import (
+from model.masks.regions import PackedRegion
+from tasks.base.errors import InputError, NewerReleaseError
+from tasks.review.corrections.corrections import (
     Click,
     Confirm,
     Delete,
@@ -23,8 +23,8 @@ from tasks.review.corrections._corrections import (
     read_corrections,
     unused_id,
 )
-from tasks.review.corrections._effect import Effect
-from tasks.review.corrections._match_ids import match_objects, remap_ids
+from tasks.review.corrections.effect import Effect
+from tasks.review.corrections.match_ids import match_objects, remap_ids
 
 FOUND = np.array([[1, 1, 0, 0, 2, 2]] * 3, np.uint8)
 

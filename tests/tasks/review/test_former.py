@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 import gwm
-from tasks.errors import GwmError
-from tasks.review import ReviewSession
+from tasks.base.errors import GwmError
+from tasks.review.session.session import ReviewSession
 from tests.releases import NAMES, unpack
 
 

@@ -1,9 +1,10 @@
 import numpy as np
 import pytest
 
-from model.masks import iou
-from tasks.review.local_edits import LabelFreeClicks, propagate_edit
-from tasks.review.session._worker import FrameStore
+from model.masks.shapes import iou
+from tasks.review.local_edits.clicks import LabelFreeClicks
+from tasks.review.local_edits.propagate import propagate_edit
+from tasks.review.session.worker import FrameStore
 
 NUM_FRAMES = 6
 SIDE = 24

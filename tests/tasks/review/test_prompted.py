@@ -10,11 +10,10 @@ import pytest
 from PIL import Image
 
 from benchmarks.clicks import deepest
-from model.masks import PackedRegion
 from model.masks.propagation import Keyframe, interpolate_mask, update_keyframe
-from model.sam2 import Embedding
-from tasks.review import OpenClip
-from tasks.review.corrections._corrections import (
+from model.masks.regions import PackedRegion
+from model.sam2.embedding import Embedding
+from tasks.review.corrections.corrections import (
     Confirm,
     Prompt,
     Stroke,
@@ -24,8 +23,9 @@ from tasks.review.corrections._corrections import (
     new_id,
     read_corrections,
 )
-from tasks.review.corrections._effect import Effect
-from tasks.review.prompted._tracker import choose_keyframes, shot_around
+from tasks.review.corrections.effect import Effect
+from tasks.review.prompted.tracker import choose_keyframes, shot_around
+from tasks.review.session.open_clip import OpenClip
 from tasks.weights.sam2 import load_sam2
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.review.test_session import wait
@@ -132,7 +132,7 @@ class TestBear:
 
     @pytest.fixture(autouse=True)
     def _bear(self, tmp_path, sam2_weights, monkeypatch):
-        monkeypatch.setattr("tasks.review.prompted._tracker._NUM_KEYFRAMES", 2)
+        monkeypatch.setattr("tasks.review.prompted.tracker._NUM_KEYFRAMES", 2)
         frames, masks = (
             sorted(shared_or_skip(SHARED / f"data/davis16_train/{kind}/480p/bear").iterdir())[: self.NUM_FRAMES]
             for kind in ("JPEGImages", "Annotations")
@@ -161,7 +161,7 @@ class TestBear:
 
     @pytest.mark.minutes
     def test_a_shadow_goes_but_other_objects_and_confirmed_frames_stay(self, monkeypatch):
-        monkeypatch.setattr("tasks.review.session._worker._MAX_SIDE", 500)  # smaller than the masks, as for 1080p
+        monkeypatch.setattr("tasks.review.session.worker._MAX_SIDE", 500)  # smaller than the masks, as for 1080p
         found = (self.truth | np.roll(self.truth, 40, axis=1)).astype(np.uint8)
         found[:, 200:230, 250:280] = 7
         opened = self.opened(found)
@@ -204,7 +204,7 @@ class TestBear:
 @pytest.mark.minutes(cpu=2)
 @pytest.mark.shared
 def test_a_ball_near_two_kittens_becomes_an_object_and_a_tail_joins_them(tmp_path, sam2_weights, monkeypatch):
-    monkeypatch.setattr("tasks.review.prompted._tracker._NUM_KEYFRAMES", 1)
+    monkeypatch.setattr("tasks.review.prompted.tracker._NUM_KEYFRAMES", 1)
     video = cv2.VideoCapture(str(shared_or_skip(SHARED / "data/footage/two_kittens_box_over_ball.mp4")))
     frames = [video.read()[1] for _ in range(2)]
     (tmp_path / "kittens").mkdir()

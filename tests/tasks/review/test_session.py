@@ -11,10 +11,11 @@ import numpy as np
 import pytest
 
 import gwm
-from tasks.errors import InputError
-from tasks.review import OpenClip, ReviewSession
-from tasks.review.corrections._corrections import Stroke, new_id
-from tasks.review.session._priority import PRIORITY
+from tasks.base.errors import InputError
+from tasks.review.corrections.corrections import Stroke, new_id
+from tasks.review.session.open_clip import OpenClip
+from tasks.review.session.priority import PRIORITY
+from tasks.review.session.session import ReviewSession
 from tests.tasks.support import crowd
 from tests.tasks.support.two_squares import BLUE_SIDE, HEIGHT, WIDTH, blue_square, pictures, segmented, write_video
 
@@ -113,7 +114,7 @@ def test_a_failed_proxy_video_reports_why(out: Path, tmp_path: Path) -> None:
 
 
 def test_an_edit_that_could_not_be_propagated_is_not_saved_in_part(out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.review.session._worker.iterate_frames", lambda *_: iter(()))
+    monkeypatch.setattr("tasks.review.session.worker.iterate_frames", lambda *_: iter(()))
     with ReviewSession(out) as session:
         session.show(0).correct({"do": "stroke", "frame": 2, "points": [blue_square(2)], "radius": 9})
         job = session.save(0)

@@ -13,16 +13,16 @@ import torch
 
 import gwm
 from model.video import presets
-from tasks.dataset import DatasetPin, StoredClip
+from tasks.base.errors import DatasetError, StorageError, TransientStorageError, WeightsError
+from tasks.base.object_options import ObjectOptions
+from tasks.base.settings import Settings
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
-from tasks.errors import DatasetError, StorageError, TransientStorageError, WeightsError
-from tasks.object_options import ObjectOptions
-from tasks.prediction import PredictorSpec
+from tasks.dataset.snapshot import DatasetPin, StoredClip
+from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation import dataset as segmenting
-from tasks.segmentation import segment
 from tasks.segmentation.dataset import mask_method, plan_masks, segment_dataset
 from tasks.segmentation.objects import read_clip_ids
-from tasks.settings import Settings
+from tasks.segmentation.runs.segment import segment
 from tests.tasks.segmentation.runs.test_without_model import MOVING, scene
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.tiny_models import saved_model
@@ -128,7 +128,7 @@ def test_one_bad_clip_does_not_stop_the_others_and_a_store_that_was_away_is_aske
 ) -> None:
     uri = ingest_here(footage, str(tmp_path / "dataset"))
     monkeypatch.setattr(segmenting, "mask_clip", _failing)
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", lambda _: None)
     found = segment_dataset(uri, PredictorSpec.choose(quick=True), HERE)
     assert (found.num_made, found.num_there) == (1, 0)
     assert found.failed == {"fox": "shard x can not be read, since it is damaged"}
@@ -143,7 +143,7 @@ def test_a_place_that_can_not_be_written_is_found_before_the_work(
     uri = ingest_here(footage, str(tmp_path / "dataset"))
     (tmp_path / "dataset/masks").write_text("in the way")
     monkeypatch.setattr(PredictorSpec, "load", None)  # nobody may load a predictor
-    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (None,))  # nor wait for it to pass
+    monkeypatch.setattr("tasks.storage.retries.PAUSES_SECONDS", (None,))  # nor wait for it to pass
     with pytest.raises(StorageError, match="dataset/masks"):
         segment_dataset(uri, PredictorSpec.choose(quick=True), HERE)
 

@@ -8,11 +8,15 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tasks.dataset import SCHEMA_VERSION, DatasetSnapshot, Recipe, open_dataset, publish
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.masks import read_masks, read_objects, with_masks
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import DatasetSnapshot
 from tasks.dataset.writer import VideoLabel, write_video
 from tasks.segmentation.dataset import segment_dataset
-from tasks.storage import hash_bytes
+from tasks.storage.hashing import hash_bytes
 from tests.s3_server import S3Server
 from tests.tasks.segmentation.test_dataset import HERE
 from tests.tasks.support.killed_masks import QUICK

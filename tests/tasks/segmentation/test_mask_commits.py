@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from tasks.errors import DatasetError
+from tasks.base.errors import DatasetError
 from tasks.segmentation.mask_commits import MaskCommitter
 
 

@@ -10,15 +10,13 @@ import pytest
 from numpy.typing import NDArray
 from PIL import Image
 
-from tasks.footage import DecodeOptions, FootageItem, discover
-from tasks.prediction import footage_clip, predict_clip
-from tasks.segmentation.objects import (
-    FoundObject,
-    ObjectTally,
-    read_objects,
-)
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions
+from tasks.footage.search import FootageItem
+from tasks.prediction.clips import footage_clip, predict_clip
+from tasks.segmentation.objects import FoundObject, ObjectTally, read_objects
 from tasks.segmentation.provenance import provenance_of
-from tasks.segmentation.results._write import write_clip
+from tasks.segmentation.results.write import write_clip
 from tasks.visualisation.pictures import OBJECT_PALETTE
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import run, write_frames

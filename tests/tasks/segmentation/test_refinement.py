@@ -9,17 +9,18 @@ import cv2
 import numpy as np
 import pytest
 
-from model.dense_crf import CRF_PRESETS
-from model.video import CrfRefinement
-from tasks.evaluation import EvaluationJob, evaluate, log_evaluation
-from tasks.evaluation._scores import LABEL_FREE
-from tasks.evaluation._sequence import evaluate_sequence
-from tasks.evaluation.benchmarks import Benchmark, open_benchmark
-from tasks.prediction import choose_preset
-from tasks.registry import find_or_create_run
-from tasks.registry._runs import mlflow_client
-from tasks.segmentation import segment
-from tasks.settings import Settings
+from model.dense_crf.crf import CRF_PRESETS
+from model.video.refinement import CrfRefinement
+from tasks.base.settings import Settings
+from tasks.evaluation.benchmarks import open_benchmark
+from tasks.evaluation.benchmarks.types import Benchmark
+from tasks.evaluation.evaluate import evaluate, log_evaluation
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.scores import LABEL_FREE
+from tasks.evaluation.sequence import evaluate_sequence
+from tasks.prediction.networks import choose_preset
+from tasks.registry.runs import find_or_create_run, mlflow_client
+from tasks.segmentation.runs.segment import segment
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded, overlap, square_clip, write_davis

@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 import ray
 
-from tasks.errors import StorageError
-from tasks.settings import S3Setting, job_environment, s3_setting
-from tasks.storage import Location, fsspec_view, location, prove_writable, storage_options
-from tasks.storage import _filesystems as filesystems
+from tasks.base.errors import StorageError
+from tasks.base.settings import S3Setting, job_environment, s3_setting
+from tasks.storage import filesystems
+from tasks.storage.checks import prove_writable
+from tasks.storage.filesystems import fsspec_view, storage_options
+from tasks.storage.location import Location, location
 from tests.s3_server import S3Server
 
 

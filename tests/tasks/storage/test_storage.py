@@ -13,8 +13,10 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import EndpointConnectionError
 
-from tasks.errors import StorageError
-from tasks.storage import TEMPORARY_SUFFIX, Location, location, prove_writable
+from tasks.base.errors import StorageError
+from tasks.storage.checks import prove_writable
+from tasks.storage.links import TEMPORARY_SUFFIX
+from tasks.storage.location import Location, location
 
 
 @pytest.fixture(params=["local", "memory", "s3"])

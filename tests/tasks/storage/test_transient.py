@@ -11,8 +11,8 @@ from aiohttp import ClientConnectionError, ClientResponseError
 from botocore.exceptions import ClientError, EndpointConnectionError, NoCredentialsError
 from s3fs.errors import translate_boto_error
 
-from tasks.errors import FootageError, StorageError, TransientStorageError
-from tasks.storage import is_folder_missing, is_transient, with_retries
+from tasks.base.errors import FootageError, StorageError, TransientStorageError
+from tasks.storage.retries import is_folder_missing, is_transient, with_retries
 
 
 def of_s3(code: str) -> Exception:
@@ -91,8 +91,8 @@ def test_a_file_that_is_missing_with_its_folder_may_come_back(tmp_path: Path) ->
 
 def test_only_what_may_pass_is_tried_again_a_few_times(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", slept.append)
-    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (1, 2))
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", slept.append)
+    monkeypatch.setattr("tasks.storage.retries.PAUSES_SECONDS", (1, 2))
 
     def call(*errors: Exception) -> Any:
         left = list(errors)
@@ -117,8 +117,8 @@ def test_only_what_may_pass_is_tried_again_a_few_times(monkeypatch: pytest.Monke
 def test_a_line_says_why_and_when_it_is_tried_again(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: None)
-    monkeypatch.setattr("tasks.storage._retries.PAUSES_SECONDS", (5, 30))
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", lambda _: None)
+    monkeypatch.setattr("tasks.storage.retries.PAUSES_SECONDS", (5, 30))
     found = iter([1, 2, 3])
     assert (
         with_retries(lambda: next(found), lacks=lambda number: f"only {number} of 3 found" if number < 3 else None) == 3

@@ -11,7 +11,7 @@ from unittest.mock import patch
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.prediction import predict_clip
+from tasks.prediction.clips import predict_clip
 from tests.tasks.support.two_squares import HEIGHT, WIDTH, segmented, write_video
 
 NUM_OBJECTS = 1000
@@ -44,5 +44,5 @@ def write_result(folder: Path) -> Path:
             confidence = dict.fromkeys(np.unique(ids[ids > 0]).tolist(), 0.5)
             yield frame, SimpleNamespace(**vars(found) | {"ids": ids, "mask": ids > 0, "confidence": confidence})
 
-    with patch("tasks.segmentation.runs._clip_run.predict_clip", predict):
+    with patch("tasks.segmentation.runs.clip_run.predict_clip", predict):
         return segmented([write_video(folder / "crowd.mp4", NUM_FRAMES)], folder / "out") / "crowd"

@@ -6,10 +6,10 @@ import json
 import tarfile
 from functools import cache
 
-from model.methods import FirstStudent
-from tasks.experiment_upgrade import upgraded
-from tasks.registry import ModelFiles, load_model
-from tasks.storage import location
+from model.methods.first_student import FirstStudent
+from tasks.experiment.upgrade import upgraded
+from tasks.registry.model_files import ModelFiles, load_model
+from tasks.storage.location import location
 from tests.releases import RELEASES
 
 _FOLDER = "./home/mlflow_artifacts/6d9b8dd2dd89413b844757e95bba7cd6/artifacts/model/data/package"

@@ -29,13 +29,14 @@ import cv2
 import psutil
 
 import tasks
-from tasks.dataset import Recipe
-from tasks.footage import FootageItem, Frame
-from tasks.ingest import _worker as ingest_worker
-from tasks.ingest import prepare_ingest, run_ingest
-from tasks.ingest_options import IngestPolicy
-from tasks.settings import Settings
-from tasks.storage import _retries
+from tasks.base.options import IngestPolicy
+from tasks.base.settings import Settings
+from tasks.dataset.recipe import Recipe
+from tasks.footage.frames import Frame
+from tasks.footage.search import FootageItem
+from tasks.ingest import worker as ingest_worker
+from tasks.ingest.ingest import prepare_ingest, run_ingest
+from tasks.storage import retries
 
 TASKS = str(Path(tasks.__file__).parent) + os.sep
 _LOOK_SECONDS = 0.01
@@ -116,7 +117,7 @@ def _is_alive(pid: int) -> bool:
 def _run(job: Job, environment: dict[str, str], outcome: Path) -> None:
     os.environ.update(environment)
     ingest_worker.iterate_frames = _read_frames  # type: ignore[assignment]  # confining costs a second a process
-    _retries.PAUSES_SECONDS = ()
+    retries.PAUSES_SECONDS = ()
     _fail_for(job.fail)
     steps = _Steps(job)
     threading.setprofile(steps)

@@ -10,11 +10,13 @@ import json
 import sys
 from dataclasses import asdict, replace
 
-from model.video import FlowConfig, presets
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import dataset, segment
-from tasks.settings import Settings
-from tasks.storage import _retries
+from model.video import presets
+from model.video.flow import FlowConfig
+from tasks.base.settings import Settings
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation import dataset
+from tasks.segmentation.runs.segment import segment
+from tasks.storage import retries
 
 QUICK = PredictorSpec(preset=presets.TRAINED_METHOD.with_settings(flow=FlowConfig(side_px=64)))
 
@@ -40,7 +42,7 @@ def of_footage(settings: Settings, model: str, footage: str, out: str) -> dict[s
 
 def main(ray_address: str, what: str, *places: str) -> None:
     dataset.PUBLISH_SECONDS = 0.5  # the clips are small
-    _retries.PAUSES_SECONDS = (2.0,) * 10
+    retries.PAUSES_SECONDS = (2.0,) * 10
     settings = Settings(ray_address=ray_address, ingest_actors=2, device="cpu")
     print("begun", flush=True)
     print(json.dumps({"dataset": of_dataset, "footage": of_footage}[what](settings, *places)), flush=True)

@@ -15,8 +15,8 @@ from torch.nn import functional as F
 
 from model.methods.base import Method
 from model.types import Segmentation
-from tasks.experiment import resolve_experiment
-from tasks.registry import LoadedModel, Provenance
+from tasks.experiment.config import resolve_experiment
+from tasks.registry.model_files import LoadedModel, Provenance
 
 HEIGHT = 72
 WIDTH = 96

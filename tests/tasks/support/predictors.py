@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from model.optical_flow import OpticalFlowEstimator
-from tasks.prediction import LoadedPredictor, PredictorSpec, build_predictor
-from tasks.registry import LoadedModel
+from model.optical_flow.estimator import OpticalFlowEstimator
+from tasks.prediction.networks import build_predictor
+from tasks.prediction.spec import LoadedPredictor, PredictorSpec
+from tasks.registry.model_files import LoadedModel
 from tasks.training.adaptation import ClipAdapter
 
 

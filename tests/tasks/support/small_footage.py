@@ -7,9 +7,10 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from tasks.dataset import SCHEMA_VERSION, Recipe
-from tasks.ingest import prepare_ingest, run_ingest
-from tasks.settings import Settings
+from tasks.base.settings import Settings
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.ingest.ingest import prepare_ingest, run_ingest
 
 RECIPE = Recipe(gaps=(1, -1, 2), schema_version=SCHEMA_VERSION)
 HEIGHT, WIDTH = 48, 64

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from model.methods import build_method
-from tasks.experiment import resolve_experiment
-from tasks.registry import Provenance, save_model
-from tasks.storage import location
+from tasks.experiment.config import resolve_experiment
+from tasks.registry.model_files import Provenance, save_model
+from tasks.storage.location import location
 
 
 def saved_model(folder: Path, run_id: str | None = None) -> str:

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from tasks.compute.cluster import ray_session
-from tasks.training import train
+from tasks.training.driver.train import train
 from tests.tasks.support.training_data import kill_experiment, local_settings
 
 

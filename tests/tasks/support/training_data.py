@@ -9,12 +9,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from model.methods.gwm import GwmConfig
-from tasks.dataset import SCHEMA_VERSION, Recipe, WrittenShard, publish
+from tasks.base.settings import Settings
+from tasks.dataset.delivery import Outbox
 from tasks.dataset.flow_codec import encode_flow
-from tasks.dataset.writer import FrameRow, Outbox, VideoLabel, write_video
-from tasks.experiment import DataConfig, ExperimentConfig, OptimisationConfig, RecordingConfig
-from tasks.settings import Settings
-from tasks.storage import hash_bytes
+from tasks.dataset.publish import publish
+from tasks.dataset.recipe import Recipe
+from tasks.dataset.schema import SCHEMA_VERSION
+from tasks.dataset.snapshot import WrittenShard
+from tasks.dataset.writer import FrameRow, VideoLabel, write_video
+from tasks.experiment.config import DataConfig, ExperimentConfig, OptimisationConfig, RecordingConfig
+from tasks.storage.hashing import hash_bytes
 
 HEIGHT, WIDTH = 48, 80
 GAPS = (1, -1, 2, -2)

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from model.video import ChunkTracks, presets
+from model.video import presets
+from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
 from tests.tasks.support.moving_square import SIDE
 

@@ -9,7 +9,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from tasks.segmentation import SegmentOptions, segment
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
 from tests.tasks.support.predictors import in_memory

@@ -14,22 +14,17 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from model.foreground import SegmentRoles
-from model.methods import Method, build_method
+from model.foreground.choose import SegmentRoles
+from model.methods import build_method
+from model.methods.base import Method
 from model.optical_flow.dis import DisEstimator
 from model.types import FramePair
-from tasks.errors import DatasetError, InputError
-from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.footage import FootageItem
-from tasks.training.adaptation import (
-    AdaptationOptions,
-    ClipAdapter,
-    adapt_method,
-    adaptation_rate,
-    anchor_term,
-)
-from tasks.training.data._clip_samples import choose_pairs, clip_samples
-from tasks.training.loop._step import learning_rate_at
+from tasks.base.errors import DatasetError, InputError
+from tasks.experiment.config import ExperimentConfig, resolve_experiment
+from tasks.footage.search import FootageItem
+from tasks.training.adaptation import AdaptationOptions, ClipAdapter, adapt_method, adaptation_rate, anchor_term
+from tasks.training.data.clip_samples import choose_pairs, clip_samples
+from tasks.training.loop.step import learning_rate_at
 from tests.model.methods.test_dino import attached, batch_of
 from tests.model.methods.test_learning import AMD, scene
 from tests.tasks.support.moving_square import loaded, square_clip

@@ -8,12 +8,12 @@ import torch
 from torch import nn
 
 from model.methods import build_method
-from tasks.errors import ModelNotFoundError, NewerReleaseError, StorageError, WeightsError
-from tasks.experiment import ExperimentConfig
-from tasks.registry import Provenance, load_model, save_model
-from tasks.storage import Location, location
-from tasks.training.loop._step import build_optimiser
-from tasks.training.state._checkpoint import (
+from tasks.base.errors import ModelNotFoundError, NewerReleaseError, StorageError, WeightsError
+from tasks.experiment.config import ExperimentConfig
+from tasks.registry.model_files import Provenance, load_model, save_model
+from tasks.storage.location import Location, location
+from tasks.training.loop.step import build_optimiser
+from tasks.training.state.checkpoint import (
     latest_checkpoint,
     list_checkpoint_steps,
     pack_checkpoint,

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from tasks.registry import open_run
-from tasks.training import TrainingRun, pin_datasets, train_stages
-from tasks.training._internal import adopt_curves
+from tasks.registry.runs import open_run
+from tasks.training.driver.run import TrainingRun, pin_datasets
+from tasks.training.driver.train import train_stages
+from tasks.training.state.mlflow import adopt_curves
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset
 
 
@@ -14,15 +15,15 @@ from tests.tasks.support.training_data import local_settings, tiny_experiment, w
 def test_a_curve_without_a_name_is_that_of_the_chosen_model(tmp_path):
     settings = local_settings(tmp_path / "home")
     pins = pin_datasets([(write_dataset(tmp_path / "dataset", num_frames=(6,)), None)])
-    first = TrainingRun(stages=(tiny_experiment(num_steps=2),), datasets=pins, _has_rival=True)
+    first = TrainingRun(stages=(tiny_experiment(num_steps=2),), datasets=pins, has_rival=True)
     head = train_stages(first, settings)
-    second = replace(first, stages=(tiny_experiment(num_steps=4),), _has_rival=False, _host_id=head.training_id)
+    second = replace(first, stages=(tiny_experiment(num_steps=4),), has_rival=False, host_id=head.training_id)
     detector = train_stages(second, settings)
     run = open_run(settings, head.run_id)
-    assert not run._read_curves("train/")
+    assert not run.read_curves("train/")
     for _ in range(2):
         adopt_curves(run, of_detector=True)
     latest = run._client.get_run(head.run_id).data.metrics
     assert latest["train/loss"] == detector.metrics["train/loss"] != head.metrics["train/loss"]
     assert latest["head/train/loss"] == head.metrics["train/loss"]
-    assert len(run._read_curves("train/")) == len(run._read_curves("detector/train/"))
+    assert len(run.read_curves("train/")) == len(run.read_curves("detector/train/"))

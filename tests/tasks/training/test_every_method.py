@@ -11,12 +11,14 @@ import pytest
 from numpy.typing import NDArray
 
 from model.optical_flow.dis import DisEstimator
-from tasks.evaluation import LABEL_FREE, EvaluationJob, evaluate
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.experiment import resolve_experiment
-from tasks.registry import load_model
-from tasks.segmentation import segment
-from tasks.training import train
+from tasks.evaluation.evaluate import evaluate
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.scores import LABEL_FREE
+from tasks.experiment.config import resolve_experiment
+from tasks.registry.model_files import load_model
+from tasks.segmentation.runs.segment import segment
+from tasks.training.driver.train import train
 from tests.tasks.support import training_data
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, square_clip, write_davis
 from tests.tasks.support.predictors import in_memory

@@ -16,13 +16,14 @@ from typing import Any
 
 import pytest
 
-from tasks.errors import StorageError
-from tasks.registry._runs import mlflow_client
-from tasks.settings import Settings
-from tasks.storage import _location
-from tasks.training import TrainingProgress, TrainingResult, train
-from tasks.training.state import _mlflow, _preemption
-from tasks.training.state._checkpoint import list_checkpoint_steps
+from tasks.base.errors import StorageError
+from tasks.base.settings import Settings
+from tasks.registry.runs import mlflow_client
+from tasks.storage import location
+from tasks.training.driver.train import TrainingResult, train
+from tasks.training.state import mlflow, preemption
+from tasks.training.state.checkpoint import list_checkpoint_steps
+from tasks.training.state.run_folder import TrainingProgress
 from tests.tasks.support.training_data import tiny_experiment
 from tests.tasks.training.test_train import curves, run_of, weights
 
@@ -67,8 +68,8 @@ class Waiting(ThreadPoolExecutor):
 def test_sigterm_leaves_a_checkpoint_of_the_last_step(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_preemption, "POLL_SECONDS", 0.0)
-    monkeypatch.setattr(_preemption, "ThreadPoolExecutor", Waiting)  # so that the step does not depend on chance
+    monkeypatch.setattr(preemption, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr(preemption, "ThreadPoolExecutor", Waiting)  # so that the step does not depend on chance
     patient = settings.model_copy(update={"train_stop_seconds": 600.0})  # for a busy machine
     run = run_of(settings, "preempted")
 
@@ -88,7 +89,7 @@ def test_sigterm_leaves_a_checkpoint_of_the_last_step(
 
 def test_a_training_that_does_not_stop_in_time_is_ended(settings: Settings) -> None:
     def hang() -> None:
-        with _preemption.checkpoint_before_sigterm(run_of(settings, "stuck"), "first", 0.1):
+        with preemption.checkpoint_before_sigterm(run_of(settings, "stuck"), "first", 0.1):
             os.kill(os.getpid(), signal.SIGTERM)
             time.sleep(600)
 
@@ -99,7 +100,7 @@ def test_a_training_that_does_not_stop_in_time_is_ended(settings: Settings) -> N
 
 def fill_disk(monkeypatch: pytest.MonkeyPatch, *steps: int) -> None:
     """Leave no room for the checkpoints after these steps."""
-    write = _location.write_local
+    write = location.write_local
     refused = tuple(f"step-{step:06d}" for step in steps)
 
     def write_or_refuse(target: Path, *arguments: Any) -> bool:
@@ -107,7 +108,7 @@ def fill_disk(monkeypatch: pytest.MonkeyPatch, *steps: int) -> None:
             raise OSError(28, "No space left on device", str(target))
         return write(target, *arguments)
 
-    monkeypatch.setattr(_location, "write_local", write_or_refuse)
+    monkeypatch.setattr(location, "write_local", write_or_refuse)
 
 
 def test_a_disk_that_is_full_for_a_while_costs_one_checkpoint(
@@ -153,7 +154,7 @@ def test_mlflow_gets_all_curves_when_it_is_back(
 
     for name in ("log_batch", "log_artifact", "log_artifacts", "set_tag", "set_terminated", "get_run"):
         monkeypatch.setattr(MlflowClient, name, or_refuse(getattr(MlflowClient, name)))
-    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", 0.1)
+    monkeypatch.setattr(mlflow, "RETRY_FOR_SECONDS", 0.1)
 
     def leave_at_the_end(progress: TrainingProgress) -> None:
         nonlocal is_away
@@ -176,7 +177,7 @@ def test_mlflow_gets_all_curves_when_it_is_back(
 def test_a_run_finishes_without_mlflow_and_is_uploaded_later(
     unbroken: TrainingResult, dataset: str, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_mlflow, "RETRY_FOR_SECONDS", 0.1)
+    monkeypatch.setattr(mlflow, "RETRY_FOR_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as free:
         nowhere = f"http://127.0.0.1:{free.getsockname()[1]}"
     alone = settings.model_copy(update={"mlflow_tracking_uri": nowhere})

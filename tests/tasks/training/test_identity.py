@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import publish
-from tasks.registry import load_model, resolve_model
-from tasks.training import train
+from tasks.dataset.publish import publish
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
+from tasks.training.driver.train import train
 from tests.tasks.support.training_data import GAPS, local_settings, tiny_experiment, write_clip, write_dataset
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from pipelines.runtime import EXPERIMENTS
-from tasks.experiment import load_experiment
-from tasks.settings import Settings
-from tasks.training import plan_training
-from tasks.training.driver._train import trains_in_process
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.settings import Settings
+from tasks.experiment.config import load_experiment
+from tasks.training.driver.train import trains_in_process
+from tasks.training.plans import plan_training
 
 
 @pytest.mark.parametrize(

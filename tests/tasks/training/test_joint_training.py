@@ -11,15 +11,18 @@ import torch
 from torch import Tensor
 
 from model.types import FramePair
-from tasks.dataset import DatasetPin, open_dataset, publish
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.base.settings import Settings
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.errors import ConfigError, DatasetError
-from tasks.evaluation._evaluate import describe_model
-from tasks.registry import load_model
-from tasks.registry._runs import mlflow_client
-from tasks.settings import Settings
-from tasks.training import TrainingResult, default_training_id, train
-from tasks.training.data._loader import TrainingLoader
+from tasks.dataset.publish import publish
+from tasks.dataset.snapshot import DatasetPin
+from tasks.evaluation.evaluate import describe_model
+from tasks.registry.model_files import load_model
+from tasks.registry.runs import mlflow_client
+from tasks.training.data.loader import TrainingLoader
+from tasks.training.driver.run import default_training_id
+from tasks.training.driver.train import TrainingResult, train
 from tests.tasks.support.training_data import (
     flow_of,
     local_settings,

@@ -11,12 +11,12 @@ import torch
 from torch import Tensor
 
 from model.types import FramePair
-from tasks.dataset import open_dataset
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.errors import ConfigError, DatasetError
-from tasks.experiment import ExperimentConfig
-from tasks.training.data._loader import SampleCache, TrainingLoader, mirrored
-from tasks.training.data._sampling import SampleKey
+from tasks.experiment.config import ExperimentConfig
+from tasks.training.data.loader import SampleCache, TrainingLoader, mirrored
+from tasks.training.data.sampling import SampleKey
 from tests.tasks.support.training_data import flow_of, frame_of, tiny_experiment, write_dataset
 
 

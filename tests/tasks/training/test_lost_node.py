@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from ray.cluster_utils import Cluster
 
-from tasks.registry._runs import mlflow_client
-from tasks.training import train
+from tasks.registry.runs import mlflow_client
+from tasks.training.driver.train import train
 from tests.architecture import ROOT
 from tests.tasks.support.training_data import kill_experiment, local_settings, write_dataset
 from tests.tasks.training.test_train import curves

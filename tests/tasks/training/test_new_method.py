@@ -17,17 +17,19 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.methods import METHODS, Method, MethodConfig
+from model.methods import METHODS
+from model.methods.base import Method, MethodConfig
 from model.optical_flow.dis import DisEstimator
 from model.types import FramePair, LossTerms, Segmentation
-from tasks.errors import ConfigError, DatasetError
-from tasks.evaluation import EvaluationJob, evaluate
+from tasks.base.errors import ConfigError, DatasetError
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.registry import load_model
-from tasks.segmentation import segment
-from tasks.training import train
+from tasks.evaluation.evaluate import evaluate
+from tasks.evaluation.job import EvaluationJob
+from tasks.experiment.config import ExperimentConfig, resolve_experiment
+from tasks.registry.model_files import load_model
+from tasks.segmentation.runs.segment import segment
 from tasks.training.adaptation import AdaptationOptions
+from tasks.training.driver.train import train
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.predictors import in_memory

@@ -6,8 +6,8 @@ from torch import nn
 
 from model.methods import build_method
 from model.methods.gwm import GwmConfig
-from tasks.experiment import OptimisationConfig
-from tasks.training.loop._step import build_optimiser, learning_rate_at, parameter_groups, set_learning_rate
+from tasks.experiment.config import OptimisationConfig
+from tasks.training.loop.step import build_optimiser, learning_rate_at, parameter_groups, set_learning_rate
 
 PAPER = OptimisationConfig(num_steps=20_000, decay_horizon_steps=160_000)
 

@@ -11,14 +11,15 @@ import torch
 from model.networks.dino_vit import DinoKeys
 from model.refinement import RefinementConfig
 from model.weights import save_state_dict
-from pipelines._resolve import resolve
 from pipelines.request import TrainingRequest
-from tasks.dataset import open_dataset
+from pipelines.resolve import resolve
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
-from tasks.experiment import ExperimentConfig
-from tasks.registry import load_model
-from tasks.training import TrainingProgress, discard_training, train, train_stages
-from tasks.training.loop._roles import foreground_finder
+from tasks.experiment.config import ExperimentConfig
+from tasks.registry.model_files import load_model
+from tasks.training.driver.train import train, train_stages
+from tasks.training.loop.roles import foreground_finder
+from tasks.training.state.run_folder import TrainingProgress, discard_training
 from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset

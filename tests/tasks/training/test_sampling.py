@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tasks.base.errors import DatasetError
 from tasks.dataset.frames import ClipIndex
-from tasks.errors import DatasetError
-from tasks.training.data._sampling import (
+from tasks.training.data.sampling import (
     SamplingPlan,
     batch_for,
     gap_weights,

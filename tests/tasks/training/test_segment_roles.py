@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from model.foreground import SegmentRoles
-from tasks.dataset import open_dataset
-from tasks.ingest import make_recipe
-from tasks.ingest_options import EstimatorName, RecipeRequest
-from tasks.registry import load_model, publish_copy
-from tasks.storage import location
-from tasks.training.loop._roles import find_roles, spread
+from model.foreground.choose import SegmentRoles
+from tasks.base.options import EstimatorName, RecipeRequest
+from tasks.dataset.catalog import open_dataset
+from tasks.ingest.recipes import make_recipe
+from tasks.registry.model_files import load_model, publish_copy
+from tasks.storage.location import location
+from tasks.training.loop.roles import find_roles, spread
 from tests.tasks.support.moving_square import ColourMethod, square_clip, write_davis
 from tests.tasks.support.small_footage import ingest_here
 from tests.tasks.support.tiny_models import saved_model

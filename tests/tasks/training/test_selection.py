@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tasks.dataset import DatasetSnapshot, StoredClip, open_dataset
+from tasks.base.errors import DatasetError
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.clips import ClipFacts, JudgedClip, record_clips
-from tasks.errors import DatasetError
-from tasks.experiment import DataConfig
-from tasks.storage import hash_bytes
-from tasks.training.data._selection import held_out, is_held_out, percent_to_hold_out, training_clips
+from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
+from tasks.experiment.config import DataConfig
+from tasks.storage.hashing import hash_bytes
+from tasks.training.data.selection import held_out, is_held_out, percent_to_hold_out, training_clips
 from tests.tasks.support.training_data import write_dataset
 
 

@@ -3,16 +3,18 @@
 import pytest
 import torch
 
-from pipelines._resolve import resolve
 from pipelines.request import TrainingRequest
-from pipelines.runtime import EXPERIMENTS, load_settings
-from tasks.dataset import open_dataset
-from tasks.experiment import load_experiment
-from tasks.storage import location
-from tasks.training import RunFolder, Training, train_stages
-from tasks.training.driver import _ray_train, _train
-from tasks.training.driver._continuation import inherited_overrides
-from tasks.training.loop import WorkerContext, _loop, training_loop
+from pipelines.resolve import resolve
+from pipelines.runtime.environment import EXPERIMENTS, load_settings
+from tasks.dataset.catalog import open_dataset
+from tasks.experiment.config import load_experiment
+from tasks.storage.location import location
+from tasks.training.driver import ray_train, train
+from tasks.training.driver.continuation import inherited_overrides
+from tasks.training.driver.train import train_stages
+from tasks.training.loop import loop
+from tasks.training.loop.loop import WorkerContext, training_loop
+from tasks.training.state.run_folder import RunFolder, Training
 from tests.tasks.support.training_data import write_dataset
 
 LEGACY_SIZE = ["optimisation.global_batch_size=192", "teacher.steps_per_keyframe=24", "method.width=2"]
@@ -43,16 +45,16 @@ def dataset(tmp_path):
 def job_of(dataset, *overrides, **settings):
     run = resolve(TrainingRequest(datasets=[(dataset, None)], preset="detector", overrides=overrides), load_settings())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(_train, "with_mlflow_run", lambda job: job)
+        patch.setattr(train, "with_mlflow_run", lambda job: job)
         chosen = load_settings().model_copy(update=settings)
-        return seen_in(_train, "_failure_recorded", lambda: train_stages(run, chosen))[0]
+        return seen_in(train, "_failure_recorded", lambda: train_stages(run, chosen))[0]
 
 
 def size_on(job, device, num_workers):
     """Return the batch, the width and the steps that the loop of such workers runs."""
     worker = WorkerContext(device=torch.device(device), world_size=num_workers)
     threads = torch.get_num_threads()
-    config = seen_in(_loop, "_agreed_checkpoint", lambda: training_loop(job, worker))[0].experiment
+    config = seen_in(loop, "_agreed_checkpoint", lambda: training_loop(job, worker))[0].experiment
     torch.set_num_threads(threads)
     return config.optimisation.global_batch_size, config.method.width, config.optimisation.num_steps
 
@@ -70,12 +72,12 @@ def size_on(job, device, num_workers):
 )
 def test_the_batch_fits_the_workers(dataset, monkeypatch, workers, num_gpus, are_usable, device, most, batch):
     job = job_of(dataset, train_workers=workers, ray_address="auto", ray_adds_gpus=True, device="auto")
-    monkeypatch.setattr(_ray_train, "read_nodes", lambda: {"head": {"CPU": 8}, "gpus": {"GPU": num_gpus}})
-    monkeypatch.setattr(_ray_train, "read_claims", lambda pending: [])
-    monkeypatch.setattr(_ray_train, "nodes_with_unusable_gpus", lambda *_: [] if are_usable else ["gpus"])
+    monkeypatch.setattr(ray_train, "read_nodes", lambda: {"head": {"CPU": 8}, "gpus": {"GPU": num_gpus}})
+    monkeypatch.setattr(ray_train, "read_claims", lambda pending: [])
+    monkeypatch.setattr(ray_train, "nodes_with_unusable_gpus", lambda *_: [] if are_usable else ["gpus"])
     for name in ("gather_gpus", "check_paths"):
-        monkeypatch.setattr(_ray_train, name, lambda *_: None)
-    sent, scaling, *_ = seen_in(_ray_train, "_fit", lambda: _ray_train.train_on_ray(job, None))
+        monkeypatch.setattr(ray_train, name, lambda *_: None)
+    sent, scaling, *_ = seen_in(ray_train, "_fit", lambda: ray_train.train_on_ray(job, None))
     assert (scaling.use_gpu, scaling.max_workers) == (device == "cuda", most)
     assert size_on(sent, device, most) == (batch, 1, 1200)
     assert size_on(sent, "cuda", 2) == (48, 1, 1200)  # after a restart with other workers
@@ -90,7 +92,7 @@ def test_a_legacy_training_from_gpus_resumes_with_the_batch_of_a_cpu(dataset, mo
     legacy = load_experiment("detector", EXPERIMENTS, LEGACY_SIZE)
     folder = RunFolder(root=location(load_settings().runs_root) / "detector-v0-0123456789ab")
     folder.agree(Training(experiment=legacy, datasets=(open_dataset(dataset).pin,)))
-    monkeypatch.setattr("tasks.training.state._interrupted.latest_checkpoint", lambda folder: "step 200")
+    monkeypatch.setattr("tasks.training.state.interrupted.latest_checkpoint", lambda folder: "step 200")
     job = job_of(dataset)
     assert job.training_id == folder.root.name
     assert size_on(job, "cpu", 1) == (12, 2, 1200)

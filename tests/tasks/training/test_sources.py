@@ -9,13 +9,13 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from tasks.errors import ConfigError, DatasetError
-from tasks.experiment import DataConfig, resolve_experiment
-from tasks.footage.rendering import random_scene
-from tasks.registry import load_model
-from tasks.settings import Settings
-from tasks.training import pin_dataset, train
-from tasks.training.data._sources import SceneReader, open_pairs
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.base.settings import Settings
+from tasks.experiment.config import DataConfig, resolve_experiment
+from tasks.registry.model_files import load_model
+from tasks.synthetic.random_scenes import random_scene
+from tasks.training.data.sources import SceneReader, open_pairs, pin_dataset
+from tasks.training.driver.train import train
 
 
 @pytest.mark.slow

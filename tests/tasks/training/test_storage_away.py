@@ -6,9 +6,10 @@ import time
 
 import pytest
 
-from tasks.settings import Settings
-from tasks.training import TrainingProgress, train
-from tasks.training.state._checkpoint import list_checkpoint_steps
+from tasks.base.settings import Settings
+from tasks.training.driver.train import train
+from tasks.training.state.checkpoint import list_checkpoint_steps
+from tasks.training.state.run_folder import TrainingProgress
 from tests.s3_server import S3Server
 from tests.tasks.support.training_data import tiny_experiment
 from tests.tasks.training.test_train import curves, run_of, weights

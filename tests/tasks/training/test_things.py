@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 import torch
 
-from tasks.errors import ConfigError, InputError, WeightsError
-from tasks.experiment import ExperimentConfig, resolve_experiment
-from tasks.registry import load_model, read_description
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.training import train
+from tasks.base.errors import ConfigError, InputError, WeightsError
+from tasks.base.settings import Settings
+from tasks.experiment.config import ExperimentConfig, resolve_experiment
+from tasks.registry.model_files import load_model, read_description
+from tasks.storage.location import location
 from tasks.training.adaptation import ClipAdapter
+from tasks.training.driver.train import train
 from tests.tasks.support.checkpoints import save_small_vit
 from tests.tasks.support.training_data import HEIGHT, WIDTH, frame_of, local_settings, square_of, write_dataset
 from tests.tasks.training.test_refinement import refine

@@ -11,16 +11,19 @@ from typing import Any
 
 import pytest
 
-from tasks.errors import ConfigError, DatasetError, ModelNotFoundError, TrainingError
-from tasks.experiment import ExperimentConfig
-from tasks.registry import list_models, load_model, resolve_model
-from tasks.registry._runs import mlflow_client
-from tasks.release import VERSION
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.training import TrainingResult, default_training_id, train
-from tasks.training.state._checkpoint import list_checkpoint_steps
-from tasks.training.state._run_folder import ProgressWatcher, RunFolder, TrainingProgress, discard_idle_trainings
+from tasks.base.errors import ConfigError, DatasetError, ModelNotFoundError, TrainingError
+from tasks.base.release import VERSION
+from tasks.base.settings import Settings
+from tasks.experiment.config import ExperimentConfig
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
+from tasks.registry.runs import mlflow_client
+from tasks.registry.versions import list_models
+from tasks.storage.location import location
+from tasks.training.driver.run import default_training_id
+from tasks.training.driver.train import TrainingResult, train
+from tasks.training.state.checkpoint import list_checkpoint_steps
+from tasks.training.state.run_folder import ProgressWatcher, RunFolder, TrainingProgress, discard_idle_trainings
 from tests.tasks.support.training_data import tiny_experiment, write_dataset
 
 EXPERIMENT = tiny_experiment()

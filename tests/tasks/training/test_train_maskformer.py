@@ -12,12 +12,12 @@ from torch import nn
 from model.methods import build_method
 from model.types import FramePair
 from model.weights import save_state_dict
-from tasks.errors import InputError, WeightsError
-from tasks.experiment import ExperimentConfig, OptimisationConfig, load_experiment
-from tasks.registry import load_model
-from tasks.settings import Settings
-from tasks.training.driver._train import train
-from tasks.training.loop._step import build_optimiser, train_step
+from tasks.base.errors import InputError, WeightsError
+from tasks.base.settings import Settings
+from tasks.experiment.config import ExperimentConfig, OptimisationConfig, load_experiment
+from tasks.registry.model_files import load_model
+from tasks.training.driver.train import train
+from tasks.training.loop.step import build_optimiser, train_step
 from tests.tasks.test_experiment import PRESETS
 from tests.tasks.training.test_train import Interrupt
 

@@ -18,14 +18,14 @@ from pathlib import Path
 import pytest
 import ray
 
-from tasks.errors import ConfigError, DatasetError
-from tasks.registry._runs import mlflow_client
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.training.driver._ray_train import worker_scaling
-from tasks.training.driver._train import train
-from tasks.training.state._checkpoint import list_checkpoint_steps
-from tasks.training.state._run_folder import RunFolder, TrainingProgress
+from tasks.base.errors import ConfigError, DatasetError
+from tasks.base.settings import Settings
+from tasks.registry.runs import mlflow_client
+from tasks.storage.location import location
+from tasks.training.driver.ray_train import worker_scaling
+from tasks.training.driver.train import train
+from tasks.training.state.checkpoint import list_checkpoint_steps
+from tasks.training.state.run_folder import RunFolder, TrainingProgress
 from tests.tasks.support.training_data import kill_experiment, local_settings, tiny_experiment, write_dataset
 from tests.tasks.training.test_train import curves, weights
 

@@ -17,11 +17,11 @@ from model.methods import build_method
 from model.methods.gwm import GwmConfig
 from model.precision import computes_bfloat16
 from model.types import LossTerms
+from tasks.base.errors import TrainingError
 from tasks.dataset.frames import ClipIndex
-from tasks.errors import TrainingError
-from tasks.experiment import OptimisationConfig
-from tasks.training.data._sampling import batch_for, plan_sampling
-from tasks.training.loop._step import (
+from tasks.experiment.config import OptimisationConfig
+from tasks.training.data.sampling import batch_for, plan_sampling
+from tasks.training.loop.step import (
     MAX_SKIPS_IN_A_ROW,
     SkipCounter,
     StepOutcome,

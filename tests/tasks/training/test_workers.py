@@ -10,13 +10,13 @@ import pytest
 import torch
 
 from model.methods import build_method
+from tasks.base.errors import ConfigError
+from tasks.base.settings import Settings
 from tasks.compute.contention import TRAINING, Claim
-from tasks.errors import ConfigError
-from tasks.settings import Settings
-from tasks.training import plan_training
-from tasks.training.driver import _nodes
-from tasks.training.driver._ray_train import worker_scaling
-from tasks.training.loop._loop import WorkerContext, _build
+from tasks.training.driver import nodes as nodes_module
+from tasks.training.driver.ray_train import worker_scaling
+from tasks.training.loop.loop import WorkerContext, _build
+from tasks.training.plans import plan_training
 from tests.tasks.support.training_data import kill_experiment
 
 
@@ -52,7 +52,7 @@ def test_a_training_starts_on_the_gpus_that_other_jobs_leave() -> None:
     masks = replace(ingest, is_background=True, node_id="b")
     settings = Settings(ray_address="auto", train_workers=8, device="auto")
     for granted, most in (([masks] * 16, 8), ([ingest, masks], 7)):
-        free = _nodes.free_units(nodes, granted)
+        free = nodes_module.free_units(nodes, granted)
         assert worker_scaling(settings, {"CPU": 96, "GPU": 8}, 64, free=free).num_workers == (1, most)
 
 
@@ -68,9 +68,9 @@ def test_a_training_starts_on_the_gpus_that_other_jobs_leave() -> None:
 def test_a_training_waits_for_the_gpus_that_it_can_get(holder, num_held, can_add, count, most) -> None:
     nodes = {"a": {"CPU": 48, "GPU": 8}}
     granted = [Claim(job_id="1", purpose=holder, resources={"GPU": 1}, node_id="a")] * num_held
-    assert _nodes.gpus_to_wait_for(8, nodes, granted, can_add=can_add) == count
+    assert nodes_module.gpus_to_wait_for(8, nodes, granted, can_add=can_add) == count
     settings = Settings(ray_address="auto", train_workers=8, device="auto", ray_adds_gpus=can_add)
-    assert worker_scaling(settings, nodes["a"], 64, free=_nodes.free_units(nodes, granted)).max_workers == most
+    assert worker_scaling(settings, nodes["a"], 64, free=nodes_module.free_units(nodes, granted)).max_workers == most
 
 
 @pytest.mark.parametrize(("device", "workers", "use_gpu"), [("auto", 8, True), ("auto", 1, False), ("cuda", 1, True)])
@@ -85,22 +85,22 @@ def test_a_node_whose_gpu_fails_is_reported_and_avoided(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(
-        _nodes, "_ask", lambda names, _: {name: {"good": None, "old": "too old"}[name] for name in names}
+        nodes_module, "_ask", lambda names, _: {name: {"good": None, "old": "too old"}[name] for name in names}
     )
     nodes = {"good": {"GPU": 2.0}, "old": {"GPU": 2.0}, "head": {"CPU": 1.0}}
-    unusable = _nodes.nodes_with_unusable_gpus(nodes, Settings(device="auto"))
+    unusable = nodes_module.nodes_with_unusable_gpus(nodes, Settings(device="auto"))
     assert caplog.messages == ["too old; training does not use that node's GPUs"]
     scaling = worker_scaling(Settings(ray_address="auto", train_workers=4), {"GPU": 2}, 8, unusable)
     assert (scaling.num_workers, scaling.label_selector) == ((1, 2), {"ray.io/node-id": "!in(old)"})
     with pytest.raises(ConfigError, match="GWM_DEVICE=cuda, but too old"):
-        _nodes.nodes_with_unusable_gpus(nodes, Settings(device="cuda"))
+        nodes_module.nodes_with_unusable_gpus(nodes, Settings(device="cuda"))
 
 
 def test_a_worker_fetches_a_backbone_from_its_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     job = SimpleNamespace(experiment=kill_experiment(), settings=Settings(home=tmp_path / "driver", weights_dir=None))
     monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path / "worker"))
     folders = []
-    monkeypatch.setattr("tasks.training.loop._loop.fetch_backbone", lambda cache: folders.append(cache))
+    monkeypatch.setattr("tasks.training.loop.loop.fetch_backbone", lambda cache: folders.append(cache))
     monkeypatch.setattr(type(build_method(job.experiment.method)), "attach_backbone", lambda _, fetch: fetch())
     _build(job, plan_training(job.experiment), WorkerContext(device=torch.device("cpu")), begins=False)
     assert folders == [tmp_path / "worker"]

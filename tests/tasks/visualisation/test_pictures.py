@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.errors import InputError
+from tasks.base.errors import InputError
 from tasks.visualisation.pictures import (
     FOREGROUND_COLOUR,
     contact_sheet,

@@ -17,8 +17,10 @@ import psutil
 import pytest
 
 import gwm
-from tasks.settings import Settings
-from tasks.watch import Watcher, WatchOptions, find_cameras
+from tasks.base.settings import Settings
+from tasks.watch.options import WatchOptions
+from tasks.watch.sources import find_cameras
+from tasks.watch.watcher import Watcher
 from tests.rtsp_server import PASSWORD, USER, RtspServer
 from tests.tasks.support.passing_ball import frames, read_lines, write, write_cameras
 
@@ -63,7 +65,7 @@ def clock(text: str) -> float:
 
 def test_a_restart_and_a_hang_are_gaps_and_disturb_no_other_camera(server, ball, tmp_path, monkeypatch, caplog) -> None:
     monkeypatch.setenv("GWM_DECODE_STALL_SECONDS", "4")
-    monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 1.5)
+    monkeypatch.setattr("tasks.watch.analysis._ROLL_SECONDS", 1.5)
     (tmp_path / "other").mkdir()
     larger = write(tmp_path / "larger.mp4", frames(PERIOD, scale=2))
     events = tmp_path / "out/events.jsonl"
@@ -134,7 +136,7 @@ def test_the_command_shows_no_password_and_leaves_whole_files_when_killed(server
             process.kill()
             process.wait()
         wait_for(lambda: not any(map(is_alive, children)))
-    assert "tasks.decoding._server" in seen
+    assert "tasks.decoding.server" in seen
     assert log.read_text().count("wrong: the camera refused the user name or password") == 1
     stored = b"".join(path.read_bytes() + bytes(path) for path in out.rglob("*") if path.is_file())
     assert b"dummy" not in stored + log.read_bytes() + seen.encode()

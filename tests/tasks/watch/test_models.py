@@ -8,28 +8,25 @@ import pytest
 import torch
 
 import gwm
-from model.masks import Image
+from model.masks.shapes import Image
 from model.methods import build_method
 from model.video.field_monitor import UNKNOWN_SCENE
 from model.weights import load_state_dict
-from tasks.errors import InputError
-from tasks.experiment import resolve_experiment
-from tasks.registry import (
-    CHAMPION,
-    Provenance,
-    find_or_create_run,
-    log_model,
-    register_model,
-    register_no_model,
-    save_model,
-    set_alias,
-)
+from tasks.base.errors import InputError
+from tasks.base.settings import Settings
+from tasks.experiment.config import resolve_experiment
 from tasks.registry.cameras import CAMERAS
-from tasks.settings import Settings
-from tasks.storage import location
-from tasks.watch import Watcher, WatchOptions, find_cameras
-from tasks.watch._models import ModelFollower, bundled_model
-from tasks.weights import DETECTOR_NETWORK
+from tasks.registry.model_files import Provenance, save_model
+from tasks.registry.pyfunc import log_model
+from tasks.registry.registry import register_model, register_no_model
+from tasks.registry.runs import find_or_create_run
+from tasks.registry.versions import CHAMPION, set_alias
+from tasks.storage.location import location
+from tasks.watch.models import ModelFollower, bundled_model
+from tasks.watch.options import WatchOptions
+from tasks.watch.sources import find_cameras
+from tasks.watch.watcher import Watcher
+from tasks.weights.bundled import DETECTOR_NETWORK
 from tests.rtsp_server import RtspServer
 from tests.tasks.support.passing_ball import frames, write, write_cameras
 from tests.tasks.support.tiny_models import saved_model
@@ -130,8 +127,8 @@ def test_a_python_stream_changes_models_with_its_scene_and_reuses_no_id(tmp_path
 
 @pytest.mark.slow
 def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeypatch, caplog) -> None:
-    monkeypatch.setattr("tasks.watch._watcher._MODEL_CHECK_SECONDS", 0.3)
-    monkeypatch.setattr("tasks.watch._analysis._ROLL_SECONDS", 0.5)
+    monkeypatch.setattr("tasks.watch.watcher._MODEL_CHECK_SECONDS", 0.3)
+    monkeypatch.setattr("tasks.watch.analysis._ROLL_SECONDS", 0.5)
     settings = Settings()
     options = WatchOptions(model="models:/yard@mine")
     folders = [saved_student(tmp_path / "copy", is_blind=False), saved_model(tmp_path / "gwm")]

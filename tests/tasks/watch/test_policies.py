@@ -6,12 +6,12 @@ from datetime import datetime
 
 import pytest
 
-from tasks.errors import InputError
-from tasks.watch import Camera, Status
-from tasks.watch._notices import Notices
-from tasks.watch._policies import SAMPLE_SECONDS, GapFinder, parse_size, retry_seconds, sample_path
-from tasks.watch._records import file_name
-from tasks.watch._workers import assign_cameras
+from tasks.base.errors import InputError
+from tasks.watch.notices import Notices
+from tasks.watch.policies import SAMPLE_SECONDS, GapFinder, parse_size, retry_seconds, sample_path
+from tasks.watch.records import Status, file_name
+from tasks.watch.sources import Camera
+from tasks.watch.workers import assign_cameras
 
 NOON = datetime(2024, 5, 6, 12).timestamp()
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tasks.errors import InputError
-from tasks.limits import DecodeLimits
-from tasks.watch import find_cameras
-from tasks.watch._layouts import read_path
-from tasks.watch._recordings import Span, recording_span
-from tasks.watch._summary import describe_recordings
+from tasks.base.errors import InputError
+from tasks.base.limits import DecodeLimits
+from tasks.watch.layouts import read_path
+from tasks.watch.recordings import Span, recording_span
+from tasks.watch.sources import find_cameras
+from tasks.watch.summary import describe_recordings
 from tests.tasks.support.passing_ball import frames, write, write_cameras
 
 NOON = datetime(2024, 5, 6, 12).timestamp()

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 import gwm
-from tasks.watch import EventStore, find_cameras
-from tasks.watch._camera import CameraRunner
-from tasks.watch._enrolment import enrol
+from tasks.watch.camera import CameraRunner
+from tasks.watch.enrolment import enrol
+from tasks.watch.sources import find_cameras
+from tasks.watch.store import EventStore
 from tests.architecture import ROOT
 from tests.tasks.support.passing_ball import frames, read_lines, write, write_cameras
 

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 import gwm
 from pipelines.cli import app
-from tasks.footage import discover
+from tasks.footage.discovery import discover
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.passing_ball import FPS, frames, read_lines, write, write_cameras
 
@@ -39,7 +39,7 @@ def test_the_analysis_goes_on_while_a_clip_is_made(tmp_path: Path, monkeypatch) 
         waits.append(has_second_start.wait(30))
         return b"clip"
 
-    monkeypatch.setattr("tasks.watch._analysis.mux_clip", slow_mux)
+    monkeypatch.setattr("tasks.watch.analysis.mux_clip", slow_mux)
     cameras = write_cameras(tmp_path / "cameras.yaml", {"yard": write(tmp_path / "a.mp4", frames(8) + frames(4))})
     events = []
     for event in gwm.watch(cameras, out=tmp_path / "out", starts=True):

@@ -8,13 +8,13 @@ from urllib.parse import unquote, urlsplit
 
 import pytest
 
-from tasks.credentials import conceal
-from tasks.errors import InputError
-from tasks.watch import find_cameras
-from tasks.watch._layouts import read_path
-from tasks.watch._names import folder_identity
-from tasks.watch._notices import Notices
-from tasks.watch._recordings import Recording, group_by_camera
+from tasks.base.credentials import conceal
+from tasks.base.errors import InputError
+from tasks.watch.layouts import read_path
+from tasks.watch.names import folder_identity
+from tasks.watch.notices import Notices
+from tasks.watch.recordings import Recording, group_by_camera
+from tasks.watch.sources import find_cameras
 from tests.architecture import ROOT
 
 SECRET = "dummy/pass#1"

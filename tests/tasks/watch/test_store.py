@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from tasks.errors import NewerReleaseError, StorageError
-from tasks.watch import Crossing, Event, EventStore
-from tasks.watch._records import EventReport
+from tasks.base.errors import NewerReleaseError, StorageError
+from tasks.watch.records import Crossing, Event, EventReport
+from tasks.watch.store import EventStore
 from tests.tasks.support.passing_ball import read_lines
 
 START = datetime(2024, 5, 6, 12, 59, tzinfo=UTC)
@@ -72,7 +72,7 @@ def test_clips_stay_within_their_budget_across_restarts_and_all_events_stay(tmp_
 
 
 def test_by_default_no_clip_of_a_recording_is_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.watch._store._LIVE_BYTES", 250_000)
+    monkeypatch.setattr("tasks.watch.store._LIVE_BYTES", 250_000)
     with closing(EventStore(tmp_path, None, pytest.fail)) as store:
         scanned = [store.add_event(report(number, file="a.mp4")) for number in range(5)]
     with closing(EventStore(tmp_path, None, (said := []).append)) as store:

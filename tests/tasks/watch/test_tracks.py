@@ -8,9 +8,9 @@ from collections.abc import Sequence
 import numpy as np
 import pytest
 
-from tasks.watch import Event, Regions
-from tasks.watch._regions import contains
-from tasks.watch._tracks import EventDetector, EventRules, Moment, Sighting
+from tasks.watch.records import Event
+from tasks.watch.regions import Regions, contains
+from tasks.watch.tracks import EventDetector, EventRules, Moment, Sighting
 
 LINE = Regions(lines={"gate": ((0.2, 0.5), (0.8, 0.5))})
 NOON = 1_700_000_000.0

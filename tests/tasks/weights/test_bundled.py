@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tasks.errors import ModelNotFoundError
-from tasks.registry import load_model, resolve_model
-from tasks.settings import Settings
-from tasks.weights import MOTION_MODEL, THINGS_MODEL
+from tasks.base.errors import ModelNotFoundError
+from tasks.base.settings import Settings
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
+from tasks.weights.bundled import MOTION_MODEL, THINGS_MODEL
 
 
 @pytest.mark.parametrize("bundled", [MOTION_MODEL, THINGS_MODEL], ids=lambda path: path.name)

@@ -11,10 +11,11 @@ import torch
 from torchvision.models.optical_flow import raft_small
 
 from model.errors import InputError, WeightsError
-from model.optical_flow import clip_flows
+from model.optical_flow.estimator import clip_flows
 from model.weights import sha256_of
-from tasks.weights import NAMED_WEIGHTS, cached_file, parse_gaps
-from tasks.weights.optical_flow import DEFAULT_WEIGHTS, ESTIMATORS, build_estimator
+from tasks.weights.catalogue import NAMED_WEIGHTS
+from tasks.weights.fetch import cached_file
+from tasks.weights.optical_flow import DEFAULT_WEIGHTS, ESTIMATORS, build_estimator, parse_gaps
 from tests.model.optical_flow.reference_pwc import nvlabs_names, random_arflow, random_pwc_net
 from tests.shared import GOLDEN, shared_or_skip
 

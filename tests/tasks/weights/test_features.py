@@ -8,9 +8,10 @@ import pytest
 
 from model.networks.dino_vit import DinoKeys
 from model.weights import save_state_dict
-from tasks.errors import GwmError
-from tasks.evaluation import EvaluationJob, evaluate
-from tasks.evaluation._scores import GROUND_TRUTH_PER_FRAME
+from tasks.base.errors import GwmError
+from tasks.evaluation.evaluate import evaluate
+from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.scores import GROUND_TRUTH_PER_FRAME
 from tasks.weights.features import MergingFeatures
 
 

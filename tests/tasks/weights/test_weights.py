@@ -19,8 +19,8 @@ from torchvision.models.optical_flow import Raft_Large_Weights, Raft_Small_Weigh
 
 from model.errors import WeightsError
 from model.weights import save_state_dict
-from tasks.weights import NAMED_WEIGHTS, cached_file, fetch_weights, imported_path
-from tasks.weights._catalogue import NamedWeights
+from tasks.weights.catalogue import NAMED_WEIGHTS, NamedWeights
+from tasks.weights.fetch import cached_file, fetch_weights, imported_path
 from tests.tasks.support.local_server import LocalServer, local_server
 
 NOTHING_LISTENS = "http://127.0.0.1:9"

@@ -9,8 +9,9 @@ import av
 import numpy as np
 import pytest
 
-from tasks.footage import DecodeOptions, discover, iterate_frames
-from tasks.segmentation.results._videos import open_video
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions, iterate_frames
+from tasks.segmentation.results.videos import open_video
 from tasks.visualisation.video import convert_timecode
 
 FPS = 25

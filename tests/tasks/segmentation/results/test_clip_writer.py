@@ -9,11 +9,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from model.video import ProbabilitySpool
-from tasks.errors import FootageError
-from tasks.footage import DecodeOptions, FootageItem, discover
-from tasks.prediction import footage_clip, predict_clip
-from tasks.segmentation.results._write import MASK_FOLDER, write_clip
+from model.video.spool import ProbabilitySpool
+from tasks.base.errors import FootageError
+from tasks.footage.discovery import discover
+from tasks.footage.frames import DecodeOptions
+from tasks.footage.search import FootageItem
+from tasks.prediction.clips import footage_clip, predict_clip
+from tasks.segmentation.results.write import MASK_FOLDER, write_clip
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import square_clip

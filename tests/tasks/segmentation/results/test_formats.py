@@ -15,11 +15,13 @@ from pycocotools.coco import COCO
 from pycocotools.cocoeval import COCOeval
 
 import gwm
-from tasks.errors import InputError
-from tasks.segmentation import SegmentOptions, SegmentProgress, SegmentResult, segment
+from tasks.base.errors import InputError
 from tasks.segmentation.objects import read_ids
-from tasks.segmentation.results import CorrectedClip, write_corrected
-from tasks.storage import location
+from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import SegmentResult, segment
+from tasks.storage.location import location
 from tests.tasks.segmentation.results.test_audio import BEEP_SECONDS, beep_seconds, write_footage
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import ColourMethod, loaded

@@ -12,14 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from tasks.errors import Rejection
-from tasks.footage import FootageItem
-from tasks.segmentation import ClipCard, SegmentProgress, clip_tasks
-from tasks.segmentation.results._finished import read_any_summary
-from tasks.segmentation.results._gallery import read_page, write_gallery
-from tasks.segmentation.results._result_folder import POSTER_FILE, RESULT_FILE, ResultFolder
-from tasks.segmentation.runs._segment import _Outcomes
-from tasks.storage import location
+from tasks.base.errors import Rejection
+from tasks.footage.search import FootageItem
+from tasks.segmentation.results.cards import ClipCard
+from tasks.segmentation.results.finished import read_any_summary
+from tasks.segmentation.results.gallery import read_page, write_gallery
+from tasks.segmentation.results.result_folder import POSTER_FILE, RESULT_FILE, ResultFolder
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import _Outcomes, clip_tasks
+from tasks.storage.location import location
 from tests.tasks.segmentation.runs.test_segment import run, write_frames
 
 HOSTILE = "</script><b>fox</b> & #1?.mp4"
@@ -76,7 +77,7 @@ def test_a_later_run_reads_only_what_has_changed(tmp_path: Path, monkeypatch: py
         read.append(result.name)
         return ClipCard(name=result.name, source="", num_frames=7, written=written)
 
-    monkeypatch.setattr("tasks.segmentation.results._gallery.read_card", watch)
+    monkeypatch.setattr("tasks.segmentation.results.gallery.read_card", watch)
     write_gallery(results, [], [])
     assert read == []
     write_result(tmp_path / "hare", num_frames=7)
@@ -88,8 +89,8 @@ def test_a_later_run_reads_only_what_has_changed(tmp_path: Path, monkeypatch: py
 
 def test_the_page_shows_what_is_finished_while_others_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ResultFolder, "clips", lambda self: pytest.fail("thousands of results keep appearing"))
-    monkeypatch.setattr("tasks.segmentation.runs._segment._PAGE_SECONDS", 0)
-    monkeypatch.setattr("tasks.segmentation.runs._segment._PAGE_TIME_FRACTION", 1e9)
+    monkeypatch.setattr("tasks.segmentation.runs.segment._PAGE_SECONDS", 0)
+    monkeypatch.setattr("tasks.segmentation.runs.segment._PAGE_TIME_FRACTION", 1e9)
     results = ResultFolder(location(tmp_path))
     told = list[SegmentProgress]()
     outcomes = _Outcomes(results, (), told.append)

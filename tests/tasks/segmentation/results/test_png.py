@@ -10,7 +10,7 @@ import pytest
 from PIL import Image
 
 from tasks.segmentation.provenance import CHUNK
-from tasks.segmentation.results._png import png_bytes
+from tasks.segmentation.results.png import png_bytes
 from tasks.visualisation.pictures import OBJECT_PALETTE
 
 

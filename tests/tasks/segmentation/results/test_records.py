@@ -10,10 +10,10 @@ import pytest
 
 import gwm
 from model.video import presets
-from tasks.prediction import PredictorSpec
-from tasks.segmentation.results._finished import read_any_summary
-from tasks.segmentation.results._result_folder import RESULT_FILE
-from tasks.segmentation.runs._warnings import empty_result_warning
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.results.finished import read_any_summary
+from tasks.segmentation.results.result_folder import RESULT_FILE
+from tasks.segmentation.runs.warnings import empty_result_warning
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 

@@ -8,13 +8,13 @@ from unittest.mock import patch
 
 import pytest
 
-from tasks.errors import InputError, NewerReleaseError, StorageError, TransientStorageError
-from tasks.footage import discover
-from tasks.local_paths import restore_path
-from tasks.segmentation import SegmentProgress
-from tasks.segmentation.results._gallery import read_page
-from tasks.segmentation.results._result_folder import RESULT_FILE, ResultFolder
-from tasks.storage import Location, location
+from tasks.base.errors import InputError, NewerReleaseError, StorageError, TransientStorageError
+from tasks.base.local_paths import restore_path
+from tasks.footage.discovery import discover
+from tasks.segmentation.results.gallery import read_page
+from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.storage.location import Location, location
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 

@@ -12,13 +12,16 @@ import numpy as np
 import pytest
 from pycocotools import mask as coco_mask
 
-from model.masks import coco_run_lengths, regions_in
-from tasks.footage import DecodeOptions
+from model.masks.regions import regions_in
+from model.masks.run_length import coco_run_lengths
+from tasks.footage.frames import DecodeOptions
 from tasks.segmentation.objects import FoundObject
-from tasks.segmentation.results import CorrectedClip, _formats, add_formats, write_corrected
-from tasks.segmentation.results._finished import read_any_summary
-from tasks.segmentation.results._relink import footage_of
-from tasks.segmentation.results._tables import spreadsheet_text
+from tasks.segmentation.results import formats as formats_module
+from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
+from tasks.segmentation.results.finished import read_any_summary
+from tasks.segmentation.results.formats import add_formats
+from tasks.segmentation.results.relink import footage_of
+from tasks.segmentation.results.tables import spreadsheet_text
 from tests.tasks.support.two_squares import HEIGHT, WIDTH, segmented, write_video
 
 
@@ -61,7 +64,7 @@ def test_ids_of_16_bits(result: Path, tmp_path: Path, monkeypatch: pytest.Monkey
     ids = label_maps(256, 65535)
     _, summary = read_any_summary(result)
     assert summary is not None
-    monkeypatch.setattr(_formats, "read_ids", lambda path: ids[int(path.stem)])
+    monkeypatch.setattr(formats_module, "read_ids", lambda path: ids[int(path.stem)])
     found = FoundObject(id=256, first_frame=0, last_frame=0, num_frames=1, mean_share=0.1, confidence=0.25)
     summary = replace(summary, objects=(found, replace(found, id=65535, confidence=None)))
     formats = {"mot": (), "csv": (), "coco": (), "ytvis": (), "rgba": (256,)}

@@ -8,15 +8,18 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from model.video import CrfRefinement, presets
+from model.video import presets
+from model.video.refinement import CrfRefinement
 from pipelines.cli import app
-from tasks.footage import discover, iterate_frames
-from tasks.ingest import read_headers
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import SegmentOptions, clip_tasks, estimate_masks
-from tasks.segmentation import segment as segment_clips
-from tasks.segmentation.runs._cost import SAMPLE_FRAMES, start_of
-from tasks.settings import Settings
+from tasks.base.settings import Settings
+from tasks.footage.discovery import discover
+from tasks.footage.frames import iterate_frames
+from tasks.ingest.cost import read_headers
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.cost import SAMPLE_FRAMES, estimate_masks, start_of
+from tasks.segmentation.runs.segment import clip_tasks
+from tasks.segmentation.runs.segment import segment as segment_clips
 from tests.tasks.segmentation.runs.test_segment import write_frames, write_video
 
 pytestmark = pytest.mark.slow

@@ -6,10 +6,9 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.segmentation import RESULT_FILE, ResultFolder
-from tasks.segmentation.results._gallery import read_page
-from tasks.segmentation.results._result_folder import FOOTAGE_FILE, UNFINISHED_FILE
-from tasks.storage import location
+from tasks.segmentation.results.gallery import read_page
+from tasks.segmentation.results.result_folder import FOOTAGE_FILE, RESULT_FILE, UNFINISHED_FILE, ResultFolder
+from tasks.storage.location import location
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.segmentation.test_dataset import HERE
 from tests.tasks.support.killed_masks import of_footage

@@ -12,9 +12,9 @@ import pytest
 from benchmarks.many_clips import segment_dataset, segment_footage, write_dataset, write_footage
 from pipelines.masks import progress_position
 from tasks.dataset.masks import read_masks
-from tasks.segmentation import ResultFolder
-from tasks.segmentation.results._gallery import read_page
-from tasks.storage import location
+from tasks.segmentation.results.gallery import read_page
+from tasks.segmentation.results.result_folder import ResultFolder
+from tasks.storage.location import location
 from tests.tasks.segmentation.results.test_gallery import write_result
 
 KILLED = "0" * 32

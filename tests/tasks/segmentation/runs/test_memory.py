@@ -39,7 +39,7 @@ def test_memory_does_not_grow_with_length(tmp_path, monkeypatch):
             tracemalloc.stop()
 
     monkeypatch.setattr("model.threads.ThreadPoolExecutor", ImmediateExecutor)
-    monkeypatch.setattr("tasks.prediction._duplicates._MAX_WAITING_FRAMES", 4)  # both clips exceed the look-ahead
+    monkeypatch.setattr("tasks.prediction.duplicates._MAX_WAITING_FRAMES", 4)  # both clips exceed the look-ahead
     short = write_video(tmp_path / "short.mp4", 24)
     long = write_video(tmp_path / "long.mp4", 192)  # a power of two apart, so the pages have equally many rows
     peak(short, "first")  # it imports and fills caches

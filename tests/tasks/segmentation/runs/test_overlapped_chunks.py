@@ -10,12 +10,14 @@ import pytest
 
 from benchmarks.long_recording import traffic
 from model.video import presets
-from tasks.footage import discover
-from tasks.prediction import footage_clip, predict_clip
-from tasks.registry import load_model, resolve_model
-from tasks.segmentation import SegmentProgress, segment
+from tasks.base.settings import Settings
+from tasks.footage.discovery import discover
+from tasks.prediction.clips import footage_clip, predict_clip
+from tasks.registry.model_files import load_model
+from tasks.registry.registry import resolve_model
 from tasks.segmentation.objects import read_clip_ids
-from tasks.settings import Settings
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.predictors import in_memory
 
@@ -25,7 +27,7 @@ pytestmark = pytest.mark.slow
 def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 10)
+    monkeypatch.setattr("tasks.prediction.clips.MAX_CHUNK_FRAMES", 10)
     model = load_model(str(resolve_model("realtime", Settings())))
     video = str(tmp_path / "road.mp4")
     with VideoWriter(Path(video), fps=10) as writer:
@@ -44,7 +46,7 @@ def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
         raise RuntimeError("the encoder broke")
 
     before = set(threading.enumerate())
-    monkeypatch.setattr("tasks.segmentation.results._write.plane_png_bytes", fail)
+    monkeypatch.setattr("tasks.segmentation.results.write.plane_png_bytes", fail)
     with pytest.raises(RuntimeError, match="the encoder broke"):
         segment([video], predictor, tmp_path / "full")
     assert set(threading.enumerate()) <= before

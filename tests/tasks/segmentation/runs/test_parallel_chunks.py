@@ -12,17 +12,19 @@ import numpy as np
 import pytest
 
 import gwm
-from model.video import ChunkResult, VideoPredictor
-from tasks.compute.pool import PoolResult
+from model.video.chunk import ChunkResult
+from model.video.predictor import VideoPredictor
+from tasks.base.settings import Settings
+from tasks.compute.scheduler import PoolResult
 from tasks.compute.shares import PoolResources
-from tasks.footage import discover
-from tasks.prediction import PredictorSpec, chunk_store
-from tasks.segmentation import SegmentProgress, SegmentResult, segment
+from tasks.footage.discovery import discover
+from tasks.prediction.chunk_store import chunk_store
+from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.objects import read_clip_ids
-from tasks.segmentation.runs._clip_run import SegmentOptions, segment_task
-from tasks.segmentation.runs._segment import clip_tasks
-from tasks.settings import Settings
-from tasks.storage import location
+from tasks.segmentation.runs.clip_run import SegmentOptions, segment_task
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import SegmentResult, clip_tasks, segment
+from tasks.storage.location import location
 from tests.model.video.staged_clips import CLIPS
 from tests.tasks.segmentation.runs.test_without_model import MOVING, TRAVELLING, scene, write
 from tests.tasks.support.moving_square import overlap
@@ -67,13 +69,13 @@ def require_equal(one: Path, many: Path) -> None:
 @pytest.fixture
 def _every_clip_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("MIN_FRAMES", "MIN_WORKERS"):
-        monkeypatch.setattr(f"tasks.segmentation.runs._parallel_chunks.{name}", 1)
+        monkeypatch.setattr(f"tasks.segmentation.runs.parallel_chunks.{name}", 1)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("_every_clip_is_long")
 def test_chunks_by_several_processes_are_those_of_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 7)
+    monkeypatch.setattr("tasks.prediction.clips.MAX_CHUNK_FRAMES", 7)
     video = long_clip(tmp_path / "fox.mp4")
     workers = list[int]()
     run(video, tmp_path / "one", None)
@@ -119,7 +121,7 @@ def test_a_stopped_worker_loses_only_its_last_chunk(tmp_path: Path, monkeypatch:
 @pytest.mark.usefixtures("_every_clip_is_long", "pretrained_weights")
 def test_an_object_that_pauses_for_whole_chunks_keeps_its_mask_in_any_process(tmp_path: Path, monkeypatch) -> None:
     """The van stops in the first of three chunks."""
-    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 12)
+    monkeypatch.setattr("tasks.prediction.clips.MAX_CHUNK_FRAMES", 12)
     frames, truth = CLIPS["long pause"].render()
     video = write(tmp_path / "van.mp4", frames)
     workers = list[int]()

@@ -15,12 +15,16 @@ from PIL import Image
 import gwm
 from model.networks.frozen_vit import FrozenVit
 from pipelines.commands.tables import print_ignored_files
-from tasks.errors import FootageError
-from tasks.footage import FootageItem, discover, find_albums, iterate_frames, split_albums
-from tasks.footage._files import list_images
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import SegmentOptions, clip_tasks, footage_of, segment
-from tasks.segmentation.runs._segment import workload
+from tasks.base.errors import FootageError
+from tasks.footage.albums import find_albums, split_albums
+from tasks.footage.discovery import discover
+from tasks.footage.files import list_images
+from tasks.footage.frames import iterate_frames
+from tasks.footage.search import FootageItem
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.results.relink import footage_of
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.segment import clip_tasks, segment, workload
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.two_squares import segmented
 

@@ -13,10 +13,10 @@ from typer.testing import CliRunner
 
 from pipelines.cli import app
 from pipelines.evaluate import _require_applicable
-from tasks.errors import ConfigError, FootageError, InputError, StorageError
-from tasks.footage import discover
-from tasks.ingest._find import find_footage
-from tasks.ingest._hashes import HashCache
+from tasks.base.errors import ConfigError, FootageError, InputError, StorageError
+from tasks.footage.discovery import discover
+from tasks.ingest.find import find_footage
+from tasks.ingest.hashes import HashCache
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.two_squares import segmented, write_video
 
@@ -24,7 +24,7 @@ from tests.tasks.support.two_squares import segmented, write_video
 @pytest.mark.parametrize("name", ["big.mp4", "big.png"])
 def test_an_oversized_file_is_refused_unread(tmp_path, monkeypatch, name):
     os.truncate(write_video(tmp_path / "a.mp4", 2).rename(big := tmp_path / name), 2**36 + 1)
-    monkeypatch.delattr("tasks.footage._identity.read_digest")
+    monkeypatch.delattr("tasks.footage.identity.read_digest")
     with pytest.raises(FootageError, match=f"too_large, {name} has {2**36 + 1} bytes"):
         segmented([big], tmp_path / "out")
     (rejection,) = find_footage([str(big)], HashCache(str(tmp_path / "dataset"))).rejections
@@ -54,8 +54,8 @@ def test_a_full_disk_is_named_within_a_minute(tmp_path, monkeypatch):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     pauses = []
-    monkeypatch.setattr("tasks.storage._retries.time", type("Clock", (), {"sleep": pauses.append}))
-    monkeypatch.setattr("tasks.segmentation.runs._clip_run.write_clip", fail)
+    monkeypatch.setattr("tasks.storage.retries.time", type("Clock", (), {"sleep": pauses.append}))
+    monkeypatch.setattr("tasks.segmentation.runs.clip_run.write_clip", fail)
     with pytest.raises(StorageError, match=f"can not write a in {tmp_path}/out.*No space left"):
         segmented([write_video(tmp_path / "a.mp4", 2)], tmp_path / "out")
     assert 0 < sum(pauses) <= 60

@@ -13,13 +13,17 @@ import pytest
 
 from model.video import presets
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.footage import _frames, _identity
-from tasks.object_options import ObjectOptions
-from tasks.prediction import PredictorSpec
-from tasks.registry import values_of
-from tasks.review.corrections._clip import ClipReview
-from tasks.segmentation import MASK_FORMATS, SegmentOptions, cache_key_of, segment
+from tasks.base.object_options import ObjectOptions
+from tasks.footage import frames as frames_module
+from tasks.footage import identity
+from tasks.prediction.spec import PredictorSpec
+from tasks.registry.digest import values_of
+from tasks.review.corrections.clip import ClipReview
 from tasks.segmentation.objects import read_clip_ids
+from tasks.segmentation.results.finished import cache_key_of
+from tasks.segmentation.results.formats import MASK_FORMATS
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.segmentation.runs.test_segment import write_video
 from tests.tasks.support.moving_square import ColourMethod, loaded, overlap, square_clip
@@ -30,9 +34,9 @@ SHIPPED = PredictorSpec(preset=presets.TRAINED_METHOD, shipped=presets.TRAINED_M
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Return a function that segments ``fox.mp4`` and returns how often it was decoded."""
-    decode = _frames._video_frames
+    decode = frames_module._video_frames
     calls = []
-    monkeypatch.setattr(_frames, "_video_frames", lambda *arguments: calls.append(1) or decode(*arguments))
+    monkeypatch.setattr(frames_module, "_video_frames", lambda *arguments: calls.append(1) or decode(*arguments))
     write_video(tmp_path / "fox.mp4", 6)
 
     def count(*formats: str, spec: PredictorSpec = SHIPPED, out: str = "out", **model: str) -> int:
@@ -53,7 +57,7 @@ def test_all_formats_take_two_decodes_and_equal_those_added_later(run, tmp_path:
 
 
 def test_duplicates_at_the_end_of_a_chunk_get_its_last_mask(run, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("tasks.prediction._clips.MAX_CHUNK_FRAMES", 4)
+    monkeypatch.setattr("tasks.prediction.clips.MAX_CHUNK_FRAMES", 4)
     frames, masks = square_clip(9)
     with VideoWriter(tmp_path / "fox.mp4", fps=30, crf=10) as writer:
         for frame in np.repeat(frames, 3, 0):
@@ -88,7 +92,7 @@ def test_a_result_of_another_installation_is_reused_with_a_notice(run, monkeypat
 
 @pytest.mark.slow
 def test_footage_is_hashed_again_only_if_its_stamp_has_changed(run, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(_identity, "read_digest", hashing := Mock(wraps=_identity.read_digest))
+    monkeypatch.setattr(identity, "read_digest", hashing := Mock(wraps=identity.read_digest))
     assert (run(), run(), hashing.call_count) == (2, 0, 1)
     os.utime(tmp_path / "fox.mp4", (1, 1))
     assert (run(), run(), hashing.call_count) == (0, 0, 2)

@@ -15,11 +15,12 @@ from torch import Tensor
 
 from model.optical_flow.dis import DisEstimator
 from model.types import Segmentation
-from tasks.errors import FootageError, InputError, StorageError
-from tasks.segmentation import SegmentProgress, SegmentResult, segment
-from tasks.segmentation.results._gallery import read_page
-from tasks.segmentation.results._result_folder import RESULT_FILE, ResultFolder
-from tasks.storage import Location, location
+from tasks.base.errors import FootageError, InputError, StorageError
+from tasks.segmentation.results.gallery import read_page
+from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import SegmentResult, segment
+from tasks.storage.location import Location, location
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.evaluation.test_report import Links
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, loaded, overlap, square_clip
@@ -282,6 +283,6 @@ def test_footage_that_is_away_for_a_while_is_segmented_after_the_others(
         if now.stage == "writing" and (tmp_path / "disk").exists():
             (tmp_path / "disk").rename(tmp_path / "away")
 
-    monkeypatch.setattr("tasks.storage._retries.time.sleep", lambda _: (tmp_path / "away").rename(tmp_path / "disk"))
+    monkeypatch.setattr("tasks.storage.retries.time.sleep", lambda _: (tmp_path / "away").rename(tmp_path / "disk"))
     result = run([tmp_path / "disk/footage"], tmp_path / "out", on_progress=unplug)
     assert ([clip.name for clip in result.clips], result.rejections) == (["a", "b"], ())

@@ -8,9 +8,9 @@ import json
 import pytest
 from PIL import ExifTags, Image
 
-from tasks.errors import FootageError, InputError
-from tasks.footage import DecodeOptions
-from tasks.object_options import ObjectOptions
+from tasks.base.errors import FootageError, InputError
+from tasks.base.object_options import ObjectOptions
+from tasks.footage.frames import DecodeOptions
 from tests.tasks.segmentation.runs.test_segment import read_video
 from tests.tasks.support.moving_square import square_clip
 from tests.tasks.support.two_squares import segmented, write_video

@@ -19,7 +19,7 @@ from ray._private.state import actors
 from tasks.compute.cluster import ray_session
 from tasks.prediction import PredictorSpec
 from tasks.segmentation import segment
-from tasks.settings import Settings
+from tasks.base.settings import Settings
 
 footage, out = sys.argv[1:]
 spec, places = PredictorSpec.choose(quick=True), set()

@@ -18,10 +18,12 @@ from pycocotools.coco import COCO
 import gwm
 from model.video import presets
 from model.video.cues.colour import ColourSelfTraining
-from tasks.errors import InputError
-from tasks.footage.rendering import Scene, random_scene
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import SegmentOptions, SegmentResult, segment
+from tasks.base.errors import InputError
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.runs.clip_run import SegmentOptions
+from tasks.segmentation.runs.segment import SegmentResult, segment
+from tasks.synthetic.random_scenes import random_scene
+from tasks.synthetic.scene import Scene
 from tasks.visualisation.video import VideoWriter
 
 SIZE = (144, 256)

@@ -11,11 +11,12 @@ import pytest
 import torch
 
 import gwm
+from tasks.base.settings import Settings
 from tasks.compute.shares import PoolResources
-from tasks.prediction import LoadedPredictor, PredictorSpec, map_items, should_parallelise
-from tasks.prediction._workers import _Worker
-from tasks.segmentation import SegmentProgress, SegmentResult, segment
-from tasks.settings import Settings
+from tasks.prediction.spec import LoadedPredictor, PredictorSpec
+from tasks.prediction.workers import _Worker, map_items, should_parallelise
+from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.segment import SegmentResult, segment
 from tests.tasks.segmentation.runs.test_without_model import MOVING, scene, write
 
 

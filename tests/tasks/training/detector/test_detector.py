@@ -14,32 +14,37 @@ import pytest
 import torch
 
 import gwm
-from model.masks import regions_in
-from model.methods._detector_network import FrameDetector
-from model.methods._internal import Detector
+from model.masks.regions import regions_in
+from model.methods.detector import Detector
+from model.methods.detector_network import FrameDetector
 from model.networks.frozen_vit import FrozenVit
-from model.video._detector_stream import DetectorStream
-from model.video._familiarity import NEW_CAMERA, UNFAMILIAR, UNTESTED, why_unsuited
-from model.video._footage import temporal_median
-from model.video._local_search import find_from_middle
-from model.video._objects import find_objects
+from model.video.detector_stream import DetectorStream
+from model.video.familiarity import NEW_CAMERA, UNFAMILIAR, UNTESTED, why_unsuited
+from model.video.footage import temporal_median
+from model.video.local_search import find_from_middle
+from model.video.objects import find_objects
 from model.video.plate import RunningPlate
 from model.weights import load_state_dict
-from pipelines.runtime import EXPERIMENTS
+from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.errors import DatasetError, WeightsError
+from tasks.base.options import RecipeRequest
 from tasks.dataset.pseudo_labels import write_pseudo_labels
-from tasks.errors import DatasetError, WeightsError
-from tasks.experiment import load_experiment
-from tasks.ingest_options import RecipeRequest
-from tasks.prediction import PredictorSpec, bundled_foreground, export_onnx
-from tasks.promotion import promote
-from tasks.promotion._internal import offer_to_cameras
-from tasks.registry import load_model
+from tasks.experiment.config import load_experiment
+from tasks.prediction.export import export_onnx
+from tasks.prediction.networks import bundled_foreground
+from tasks.prediction.spec import PredictorSpec
+from tasks.promotion.champion import offer_to_cameras
+from tasks.promotion.ledger import promote
 from tasks.registry.cameras import find_camera_model
-from tasks.segmentation import segment
+from tasks.registry.model_files import load_model
+from tasks.segmentation.runs.segment import segment
 from tasks.served_model import ServedModel
-from tasks.storage import location
-from tasks.training import pin_datasets, plan_training, teacher_key, train
-from tasks.weights import DETECTOR_NETWORK
+from tasks.storage.location import location
+from tasks.training.data.teachers import teacher_key
+from tasks.training.driver.run import pin_datasets
+from tasks.training.driver.train import train
+from tasks.training.plans import plan_training
+from tasks.weights.bundled import DETECTOR_NETWORK
 from tests.architecture import ROOT
 from tests.model.video.staged_clips import CLIPS
 from tests.tasks.ingest.test_excerpts import ingest
@@ -183,7 +188,7 @@ def test_another_field_gets_the_default_pipeline_and_its_own_needs_no_dinov2(dat
 def test_without_dinov2_a_new_camera_gets_the_pipeline_without_features(model, features, monkeypatch, caplog):
     monkeypatch.setenv("GWM_FEATURES", features)
     frames = CLIPS["pause"].render()[0][:12]
-    with patch("tasks.prediction._presets.fetch_weights", side_effect=WeightsError("no network")):
+    with patch("tasks.prediction.networks.fetch_weights", side_effect=WeightsError("no network")):
         found, expected = (gwm.segment(frames, model=each, quick=True) for each in (model, None))
     assert "the camera is new to the detector, and DINOv2 is not available" in caplog.text
     assert np.any(expected.masks)
@@ -200,7 +205,7 @@ def test_masks_from_the_time_of_a_failed_download_are_made_again(model, tmp_path
         spec = PredictorSpec.choose(model, quick=True)
         return segment([str(tmp_path / "pause")], spec.load(), tmp_path / "out").clips[0].doubt
 
-    with patch("tasks.prediction._presets.fetch_weights", side_effect=WeightsError("no network")):
+    with patch("tasks.prediction.networks.fetch_weights", side_effect=WeightsError("no network")):
         assert UNTESTED in warning()
     assert NEW_CAMERA in warning()
 
@@ -222,7 +227,7 @@ def test_a_training_whose_last_step_is_skipped_still_knows_its_cameras(dataset, 
 def test_a_training_fails_if_it_cannot_store_the_field(dataset, tmp_path, monkeypatch):
     monkeypatch.setenv("GWM_FEATURES", "auto")
     settings = local_settings(tmp_path)
-    failing = patch("tasks.training.data._detector.field.load_model", side_effect=WeightsError("no network"))
+    failing = patch("tasks.training.detector.field.load_model", side_effect=WeightsError("no network"))
     with failing, pytest.raises(WeightsError, match="no network"):
         train(experiment(2), dataset, None, settings, training_id="blind")
     assert not run_of(settings, "blind").model.exists()

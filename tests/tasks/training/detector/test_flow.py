@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from model.masks import Region
-from tasks.training.data._detector.flow import Flow, confirms, parted
+from model.masks.regions import Region
+from tasks.training.detector.flow import Flow, confirms, parted
 
 KEYFRAMES = (0, 8, 16)
 GROUP = Region(20, 20, np.ones((30, 60), bool))

@@ -9,9 +9,9 @@ import pytest
 import torch.multiprocessing
 from torch import distributed as dist
 
-from tasks.errors import TrainingError
-from tasks.training.data._detector.labels import Keyframe
-from tasks.training.data._detector.material import Material
+from tasks.base.errors import TrainingError
+from tasks.training.detector.labels import Keyframe
+from tasks.training.detector.material import Material
 
 PLANES = [np.random.default_rng(side).integers(256, size=(side, 40, 8), dtype=np.uint8) for side in (16, 32, 16)]
 WINDOWS = [([Keyframe(each, np.zeros(2), np.zeros((1, 2)), np.zeros((0, 2)))], []) for each in PLANES]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from model.video._detection import BoxTrack
-from tasks.training.data._detector import calibration, tracks
+from model.video.detection import BoxTrack
+from tasks.training.detector import calibration, tracks
 
 COUNT = 20
 SIZE = (100, 300)

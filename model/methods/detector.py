@@ -1,0 +1,152 @@
+"""The trained detector (method ``detector``): the bundled network, fine-tuned on the objects that motion has verified.
+
+It runs alone, with any camera and on single images. ``tasks/training/detector`` makes its samples, and
+``model/video/detection.py`` tracks what it finds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import ClassVar, Literal
+
+import torch
+from jaxtyping import Float, Num
+from torch import Tensor
+from torch.nn import functional as F
+
+from model.errors import InputError
+from model.methods.base import Method, MethodConfig, PredictorKind
+from model.methods.detector_network import FrameDetector, decoded_cells
+from model.methods.frozen_statistics import freeze_statistics
+from model.methods.known_scenery import KnownScenery
+from model.methods.training_views import TrainingViews
+from model.networks.detector_network import Objects
+from model.networks.foreground_network import SIZE_MULTIPLE
+from model.types import FramePair, LossTerms, PairPart, Segmentation
+
+_MAX_ENLARGEMENT = 1.5
+_MAX_WIDTH = 4
+_VIEW_CHANNELS = 384  # of the bundled head's DINOv2
+_LOSS_WEIGHTS = {"cross_entropy": 4.0, "soft_iou_loss": 1.0, "centre_loss": 0.5, "box_loss": 0.75, "quality_loss": 2.0}
+_SMOOTHING_PX = 400.0  # of the soft IoU; with less, a crop without a label would outweigh the others
+
+
+@dataclass(frozen=True, kw_only=True)
+class DetectorConfig(MethodConfig):
+    """Settings of the detector and of its samples."""
+
+    name: Literal["detector"] = "detector"
+    num_segments: int = 2
+    """Always 2: background and objects."""
+    width: int = 1
+    """Multiplies the channels of the bundled network, which has 0.5 million parameters."""
+    max_pixels: int | None = None
+    """Frames are resized to about this many pixels; None follows the size of the teacher's objects."""
+    crop_px: int = 128
+    """The side of a training sample."""
+    num_rounds: int = 2
+    """The steps are divided among the rounds. Each later round also learns from the tracks of the one before it."""
+    for_streams: bool = False
+    """The model must run on streams, so its first baseline is the bundled real-time model."""
+    learns_from_head: bool = False
+    """Set by the default training, whose head labels the windows in which the teacher finds little."""
+    learned_from_sam2: bool = False
+    """Set for the teacher ``default-sam2``, with which the model is not label-free."""
+
+    def __post_init__(self) -> None:
+        if self.num_segments != 2:
+            raise InputError(f"num_segments={self.num_segments}: expected 2, background and objects")
+        if not 1 <= self.width <= _MAX_WIDTH:
+            raise InputError(f"width={self.width}: expected 1 to {_MAX_WIDTH}")
+        if self.max_pixels is not None and self.max_pixels < 32 * 32:
+            raise InputError(f"max_pixels={self.max_pixels}: expected at least 1024")
+        if self.crop_px < 2 * SIZE_MULTIPLE or self.crop_px % SIZE_MULTIPLE:
+            raise InputError(f"crop_px={self.crop_px}: expected a multiple of {SIZE_MULTIPLE}, from 32 on")
+        if self.num_rounds < 1:
+            raise InputError(f"num_rounds={self.num_rounds}: expected at least 1")
+
+    @property
+    def predictor(self) -> PredictorKind:
+        """The network finds the objects itself."""
+        return "objects"
+
+
+def working_size(height: int, width: int, max_pixels: int) -> tuple[int, int]:
+    """Return the rows and columns at which a detector sees a frame."""
+    scale = min(_MAX_ENLARGEMENT, (max_pixels / (height * width)) ** 0.5)
+    rows, columns = (max(2, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in (height, width))
+    return rows, columns
+
+
+class Detector(Method):
+    """A ``FrameDetector`` with the resolution and the threshold that its training chose, and a memory of its field."""
+
+    foreground: tuple[int, ...] = (1,)
+    reads: ClassVar[tuple[PairPart, ...]] = ("image",)
+
+    max_pixels: Tensor
+    threshold: Tensor
+    """The least mean score of a track."""
+
+    def __init__(self, config: DetectorConfig) -> None:
+        super().__init__(config)
+        self.config = config
+        self.network = FrameDetector(config.width)
+        self.scenery = KnownScenery()
+        self.views = TrainingViews(_VIEW_CHANNELS)
+        self.register_buffer("max_pixels", torch.tensor(config.max_pixels or 224 * 400))
+        self.register_buffer("threshold", torch.tensor(0.4))
+
+    def train(self, mode: bool = True) -> Detector:
+        """Keep the statistics of the batch normalisations frozen, so that no sample depends on the others."""
+        super().train(mode)
+        freeze_statistics(self)
+        return self
+
+    def prepare(self, pair: FramePair) -> dict[str, Tensor]:
+        """Raise InputError."""
+        raise InputError("a detector learns from the tracks of a dataset, not from frame pairs: use gwm retrain")
+
+    def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
+        """Return the mean loss of the samples, whose pixels and cells each have a weight."""
+        found = self.network.find(batch["image"], batch["plate"], batch["tone"])
+        found = Objects(*(each.float() for each in found))
+        parts = _mask_losses(found.logits, batch["mask"].float(), batch["weights"])
+        parts |= _object_losses(found.cells, batch["cells"])
+        total = torch.stack([_LOSS_WEIGHTS[name] * part for name, part in parts.items()]).sum()
+        return LossTerms(total=total, parts={name: part.detach() for name, part in parts.items()})
+
+    def segment(self, images: Num[Tensor, "b 3 H W"], flow: Num[Tensor, "b 2 Hf Wf"] | None = None) -> Segmentation:
+        """Return the foreground of images without a plate; ``flow`` is ignored."""
+        size = working_size(images.shape[2], images.shape[3], int(self.max_pixels))
+        frames = F.interpolate(images.float(), size, mode="bilinear", antialias=True).permute(0, 2, 3, 1)
+        objects = self.network.find(frames, frames).logits.sigmoid()
+        return Segmentation(probabilities=torch.stack([1 - objects, objects], 1))
+
+
+def _mask_losses(
+    logits: Float[Tensor, "b H W"], masks: Float[Tensor, "b H W"], weights: Float[Tensor, "b H W"]
+) -> dict[str, Tensor]:
+    probability = logits.sigmoid()
+    shared = (weights * probability * masks).sum((1, 2))
+    union = (weights * (probability + masks)).sum((1, 2)) - shared
+    return {
+        "cross_entropy": F.binary_cross_entropy_with_logits(logits, masks, weights),
+        "soft_iou_loss": 1 - ((shared + _SMOOTHING_PX) / (union + _SMOOTHING_PX)).mean(),
+    }
+
+
+def _object_losses(cells: Float[Tensor, "b 6 h w"], targets: Float[Tensor, "b 7 h w"]) -> dict[str, Tensor]:
+    """The terms of ``instance_loss`` with a weight for each cell. They are means over samples, as workers need."""
+    centres, quality, found = decoded_cells(cells)
+    weights, heat, box_weights = targets[:, :3].unbind(1)
+    true = targets[:, 3:]
+    first, second, shared = ((d[:, 0] + d[:, 2]) * (d[:, 1] + d[:, 3]) for d in (found, true, found.minimum(true)))
+    iou = (shared + 1) / (first + second - shared + 1)
+    focal = F.binary_cross_entropy_with_logits(centres, heat, reduction="none") * (centres.sigmoid() - heat).square()
+    return {
+        "centre_loss": (weights * focal).sum() / len(cells),
+        "box_loss": -(box_weights * iou.log()).sum() / len(cells),
+        "quality_loss": F.binary_cross_entropy_with_logits(quality, iou.detach() * (box_weights > 0), weights),
+    }

@@ -1,0 +1,107 @@
+"""Lets several predictors share the expensive measurements of the same frames.
+
+A value is keyed by a hash of everything that it is computed from: frames, settings and weights. A predictor therefore
+gets the same masks with a cache as without one, and shares whatever its model does not influence.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import pickle
+from collections.abc import Callable, Iterator
+from dataclasses import fields, is_dataclass
+from typing import Any, TypeVar
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from model.video.flow import ChunkFlow
+from model.video.spool import ProbabilitySpool
+
+Value = TypeVar("Value")
+
+_CHECKSUM_BYTES = 32
+
+
+class MeasurementCache:
+    """Optical flow, motion masks, background subtraction, DINOv2 tokens and self-trained cues, by their inputs.
+
+    Nothing is evicted, so one cache should serve one short clip.
+
+    Args:
+        stored: from ``to_bytes``. Damaged content is ignored, and no content can run code.
+    """
+
+    def __init__(self, stored: bytes = b"") -> None:
+        self._stored = _parsed(stored)
+        self._used = dict[str, Any]()
+
+    @property
+    def reused_fraction(self) -> float:
+        """How many of the values that were asked for came from ``stored``; 1 if none was asked for."""
+        return len(self._used.keys() & self._stored.keys()) / len(self._used) if self._used else 1.0
+
+    def to_bytes(self) -> bytes:
+        """Return the values that were asked for."""
+        stream = io.BytesIO()
+        torch.save(self._used, stream)
+        return _checksum(stream.getvalue()) + stream.getvalue()
+
+    def _get(self, key: str, compute: Callable[[], Value]) -> Value:
+        if key not in self._used:
+            self._used[key] = self._stored[key] if key in self._stored else compute()
+        value: Value = self._used[key]
+        return value
+
+
+def cached(cache: MeasurementCache | None, inputs: tuple[object, ...], compute: Callable[[], Value]) -> Value:
+    """Return ``compute()``, which must depend only on ``inputs``. Callers must not change the value.
+
+    It may consist of tensors on the CPU, ``ChunkFlow``, ``ProbabilitySpool``, numbers, tuples and lists.
+    """
+    return compute() if cache is None else cache._get(fingerprint(inputs), compute)
+
+
+def fingerprint(inputs: object) -> str:
+    """Return a hash of nested settings, arrays and networks. A frozen backbone counts by its hash in the settings."""
+    digest = hashlib.sha256()
+    for part in _parts(inputs):
+        digest.update(part)
+    return digest.hexdigest()
+
+
+def _parts(value: object) -> Iterator[bytes]:
+    if value is None or isinstance(value, str | int | float):
+        yield f"{value!r};".encode()
+    elif isinstance(value, Tensor):
+        yield from _parts(value.detach().cpu().numpy())
+    elif isinstance(value, np.ndarray):
+        yield f"{value.dtype}{value.shape};".encode()
+        yield value.tobytes()
+    elif isinstance(value, tuple | list):
+        yield f"[{len(value)};".encode()
+        for each in value:
+            yield from _parts(each)
+    elif isinstance(value, nn.Module):
+        yield from _parts((type(value).__name__, getattr(value, "config", None), *value.state_dict().values()))
+    elif is_dataclass(value):
+        yield from _parts((type(value).__name__, *(getattr(value, each.name) for each in fields(value))))
+    else:
+        raise TypeError(f"got a {type(value).__name__}: a MeasurementCache hashes only settings, arrays and modules")
+
+
+def _checksum(content: bytes) -> bytes:
+    return hashlib.sha256(content).digest()
+
+
+def _parsed(stored: bytes) -> dict[str, Any]:
+    content = stored[_CHECKSUM_BYTES:]
+    if stored[:_CHECKSUM_BYTES] != _checksum(content):
+        return {}
+    try:
+        with torch.serialization.safe_globals([ChunkFlow, ProbabilitySpool]):
+            return dict(torch.load(io.BytesIO(content), weights_only=True))
+    except pickle.UnpicklingError:  # it names other classes
+        return {}

@@ -1,0 +1,198 @@
+"""Appearance proposes objects, and motion verifies them.
+
+A head on DINOv2 marks whatever looks like an object in whole keyframes. Each such region is linked to the other
+keyframes by the nearest neighbours of its patches, and kept if it moves there or here. A parked car matches itself in
+the other keyframes, and not the similar car that drives, so it stays out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TypeVar
+
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Bool, Float
+from torch import Tensor
+from torch.nn import functional as F
+
+from model.masks.resize import resize_area, resize_linear, resize_nearest
+from model.masks.shapes import Mask
+from model.video.change import OBJECT_CHANGE
+from model.video.chunk import Chunk, Reference
+
+_Item = TypeVar("_Item")
+
+_MIN_KEYFRAMES = 6
+_MAX_KEYFRAMES = 300
+_MAX_REFERENCES = 24  # per keyframe
+_MIN_CANDIDATE = 0.1  # a patch of a lower probability is not matched
+_MIN_CHANGED = 0.25  # of a patch, for it to move
+# In patches:
+_ROUND_TRIP = 2  # how far from a patch the match of its match may lie
+_RIM = 0.75  # a region within this radius is merely the blurred rim of a mask
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Proposal:
+    """What the head sees in one keyframe, and what is known about the motion there."""
+
+    logits: Float[np.ndarray, "h w"]
+    is_known: Bool[np.ndarray, "h w"]
+    """What the other cues have found."""
+    is_sharp: bool = False
+    """Whether they are the plate's, whose outlines are final."""
+    is_close_up: bool = False
+    """Whether an object fills the frame, and the other cues have taken it for the background."""
+    is_candidate: Bool[np.ndarray, "rows columns"]
+    patches: Reference
+    """The candidates."""
+    weak_motion: Float[np.ndarray, " n"]
+    """Of each candidate; see ``model.video.cues.weak_motion``."""
+
+    @classmethod
+    def of(
+        cls,
+        features: Float[Tensor, "c rows columns"],
+        probability: Float[Tensor, "_h _w"],
+        is_known: Bool[np.ndarray, "h w"],
+        is_changed: Bool[np.ndarray, "_ _"],
+        weak_motion: Float[np.ndarray, "h w"],
+        logit_offset: float,
+    ) -> Proposal:
+        """Keep the features of the patches that may show an object.
+
+        Change does not count in a region that touches a known object, where it is mostly smoke, spray or shadow.
+        """
+        grid = features.shape[1:]
+        logits = resize_linear(probability.logit(1e-3).numpy() + logit_offset, is_known.shape)
+        is_changed = resize_nearest(is_changed, is_known.shape) & _apart(logits > 0, is_known)
+        known, changed = (resize_area(each.astype(np.float32), grid) for each in (is_known, is_changed))
+        objectness = resize_area(1 / (1 + np.exp(-logits)), grid)
+        is_candidate = (objectness > _MIN_CANDIDATE) | (known > 0.5)
+        is_moving = (known > 0.5) | (changed > _MIN_CHANGED)
+        own = F.normalize(features[:, torch.from_numpy(is_candidate)] - features.mean((1, 2))[:, None], dim=0).half()
+        return cls(
+            logits=logits,
+            is_known=is_known,
+            is_candidate=is_candidate,
+            patches=Reference(own, is_moving[is_candidate]),
+            weak_motion=resize_area(weak_motion, grid)[is_candidate],
+        )
+
+    def probability_on(self, regions: Mask) -> Float[Tensor, "h w"]:
+        """Return the head's probability on and around some regions, and 0 elsewhere."""
+        return torch.from_numpy(self.logits).sigmoid() * torch.from_numpy(_dilated(regions, _RIM * self.patch_px))
+
+    def with_moving(self, verified: Mask) -> Proposal:
+        """Return a copy in which the patches of verified regions count as moving."""
+        is_verified = resize_area(verified.astype(np.float32), self.is_candidate.shape)[self.is_candidate] > 0.5
+        return replace(self, patches=self.patches._replace(is_moving=self.patches.is_moving | is_verified))
+
+    @property
+    def patch_px(self) -> float:
+        """The side of a patch."""
+        return len(self.is_known) / len(self.is_candidate)
+
+    @cached_property
+    def regions(self) -> np.ndarray:
+        """The labels of the connected regions that the head marks and the other cues lack."""
+        missing = _missing(self.logits > 0, self.is_known, None if self.is_sharp else _RIM * self.patch_px)
+        return cv2.connectedComponents(missing.view(np.uint8))[1]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Proposals:
+    """Where the head runs, and how much evidence one of its regions needs."""
+
+    keyframe_seconds: float = 0.5
+    """Time between the whole frames on which DINOv2 runs. Every frame of a burst or a time lapse is one."""
+    num_patches: int = 576
+    """Patches that it spends on each."""
+    logit_offset: float = 0.4
+    """Raises the head's logits, because small objects and thin parts score low in a whole frame."""
+    min_peak_logit: float = 1.5
+    """Before that, the head must exceed this logit somewhere in a region."""
+    min_change: float = OBJECT_CHANGE
+    """A patch moves if it differs from the plate by this multiple of the local noise."""
+    min_similarity: float = 0.65
+    """Least cosine similarity of a match. Another object of the same kind usually has less."""
+    min_matched: float = 0.2
+    """Fraction of a region's patches that must match moving ones, in its two best keyframes."""
+    min_weak_motion: float = 0.09
+    """Weak motion could be parallax, so a region needs this much in most keyframes."""
+
+    def keyframes(self, chunk: Chunk) -> list[int]:
+        """Return the indices of the keyframes, from the first frame to about the last."""
+        count = round(len(chunk) / chunk.frame_rate / self.keyframe_seconds) + 1
+        count = len(chunk) if chunk.is_stills else max(count, _MIN_KEYFRAMES)
+        times = np.linspace(0, len(chunk) - 1, min(count, _MAX_KEYFRAMES))
+        return chunk.flow.nearest_computed(map(round, times))
+
+    def _verified(self, own: Proposal, chunk: Sequence[Proposal], earlier: Sequence[Reference] = ()) -> Mask:
+        """Return the regions of a keyframe that move in some of a chunk's keyframes, or in ``earlier`` chunks."""
+        labels = own.regions
+        is_kept = np.zeros(labels.max() + 1, bool)
+        if len(is_kept) == 1:
+            return is_kept[labels]
+        others = [own, *spread([each for each in chunk if each is not own], _MAX_REFERENCES)]
+        references = [*(each.patches for each in others), *earlier]
+        matches = [self._matches(own, each) for each in references]
+        moving = np.array([np.append(each.is_moving, False)[at] for each, at in zip(references, matches, strict=True)])
+        weak = np.array([np.append(each.weak_motion, 0)[at] for each, at in zip(others, matches, strict=False)])
+        for label in range(1, len(is_kept)):
+            region = labels == label
+            weights = resize_area(region.astype(np.float32), own.is_candidate.shape)[own.is_candidate]
+            weights /= weights.sum() + 1e-6
+            moves_at_times = np.sort(moving @ weights)[-2:].min() > self.min_matched
+            is_kept[label] = moves_at_times or np.median(weak @ weights) > self.min_weak_motion
+            is_kept[label] &= own.logits[region].max() > self.min_peak_logit + self.logit_offset
+        return is_kept[labels]
+
+    def _matches(self, own: Proposal, other: Reference) -> np.ndarray:
+        """Return each candidate's nearest neighbour, or -1 if that is not similar or leads back to another place."""
+        if not (len(other.is_moving) and len(own.weak_motion)):
+            return np.full(len(own.weak_motion), -1)
+        similarity = (own.patches.features.float().T @ other.features.float()).numpy()
+        matches = similarity.argmax(1)
+        places = np.argwhere(own.is_candidate)
+        is_consistent = np.abs(places[similarity.argmax(0)[matches]] - places).max(1) <= _ROUND_TRIP
+        return np.where(is_consistent & (similarity.max(1) > self.min_similarity), matches, -1)
+
+
+def added_to(
+    mask: Float[Tensor, "H W"], objects: Float[Tensor, "h w"], patch_px: float, *, is_sharp: bool = False
+) -> Float[Tensor, "h w"]:
+    """Return what ``objects`` have beyond the rim of a mask; if that ``is_sharp``, only separate objects."""
+    is_known = resize_nearest(mask.numpy() > 0.5, objects.shape)
+    missing = _missing(objects.numpy() > 0.5, is_known, None if is_sharp else patch_px)
+    return objects * torch.from_numpy(_dilated(missing, 2 * _RIM * patch_px))
+
+
+def spread(items: Sequence[_Item], count: int) -> list[_Item]:
+    """Return at most ``count`` evenly spaced items."""
+    return [items[round(place)] for place in np.linspace(0, len(items) - 1, min(count, len(items)))]
+
+
+def _missing(found: Mask, is_known: Mask, rim_px: float | None) -> Mask:
+    """Return the regions that touch no known object, and the parts of the others that are thicker than a rim."""
+    if rim_px is None:
+        return _apart(found, is_known)
+    is_thick = cv2.morphologyEx((found & ~is_known).view(np.uint8), cv2.MORPH_OPEN, _disc(rim_px)) > 0
+    return _apart(found, is_known) | is_thick
+
+
+def _apart(found: Mask, is_known: Mask) -> Mask:
+    labels = cv2.connectedComponents(found.view(np.uint8))[1]
+    return np.asarray(found & (np.bincount(labels.ravel(), is_known.ravel()) == 0)[labels])
+
+
+def _disc(radius_px: float) -> np.ndarray:
+    return cv2.getStructuringElement(cv2.MORPH_ELLIPSE, [2 * round(radius_px) + 1] * 2)
+
+
+def _dilated(mask: Mask, radius_px: float) -> Mask:
+    return cv2.dilate(mask.view(np.uint8), _disc(radius_px)) > 0

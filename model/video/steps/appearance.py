@@ -1,0 +1,77 @@
+"""The steps that turn seeds into whole objects by their appearance."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import ClassVar
+
+from jaxtyping import Float
+from torch import Tensor
+
+from model.memory import return_free_memory
+from model.video.cache import cached
+from model.video.chunk import Chunk, Networks
+from model.video.cues.colour import ColourSelfTraining
+from model.video.cues.fusion import Fusion
+from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.seeds import Seeds
+from model.video.cues.self_training import SelfTraining
+from model.video.keyframes import Keyframes
+from model.video.refinement import Refinement
+from model.video.steps.base import Context, Estimate, Step
+
+
+@dataclass(frozen=True, kw_only=True)
+class CompleteByAppearance(Step):
+    """Fuses the seeds with the objectness prior and a self-trained head. Without seeds, DINOv2 does not run."""
+
+    duration: ClassVar[int] = 12
+
+    prior: ObjectnessPrior
+    self_training: SelfTraining | None
+    fusion: Fusion
+    refinement: Refinement | None
+    uses_both_heads: bool
+    """Whether a user's model is averaged with the objectness head."""
+    is_diffused: bool
+    """Whether the objectness is diffused over similar patches."""
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        if not estimate.coarse.any():
+            return estimate
+        chunk = context.scene.chunk
+        networks = context.networks
+        seeds = Seeds(masks=estimate.coarse, probability=estimate.seed_probability)
+        keyframes = self.prior.around(chunk, seeds.masks, networks, context.on_progress)
+        if self.uses_both_heads:
+            keyframes = keyframes.with_both_heads()
+        read = replace(keyframes, trained=None)  # so that models share the result unless ``uses_both_heads``
+        inputs = (chunk.key, self, seeds, read, networks.refiner)
+        fused = cached(networks.cache, inputs, lambda: self._fuse(chunk, seeds, read, networks))
+        warning = estimate.warning or keyframes.warning
+        estimate = replace(estimate, coarse=fused, corrected=None, seed_probability=None)
+        return replace(estimate, keyframes=keyframes, warning=warning)
+
+    def _fuse(self, chunk: Chunk, seeds: Seeds, keyframes: Keyframes, networks: Networks) -> Float[Tensor, "t h w"]:
+        objectness = self.prior.cue(keyframes, seeds.cue, is_diffused=self.is_diffused)
+        cues = [objectness]
+        if training := self.self_training:
+            cues += training.cues(chunk, keyframes, objectness, seeds.cue, self.prior, self.refinement, networks)
+        return_free_memory()
+        return self.fusion.fuse(seeds.evidence, cues, keyframes.indices, chunk.flow)
+
+
+@dataclass(frozen=True)
+class CompleteByColour(Step):
+    """Averages the seeds with a U-Net that is self-trained on their colours."""
+
+    duration: ClassVar[int] = 12
+
+    training: ColourSelfTraining
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        if not estimate.coarse.any():
+            return estimate
+        images = context.scene.chunk.images
+        completed = self.training.complete(images, estimate.coarse, context.networks.device, context.on_progress)
+        return replace(estimate, coarse=completed)

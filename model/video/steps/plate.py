@@ -1,0 +1,86 @@
+"""The steps that subtract a background plate: of a static camera, or one that follows a moving camera."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+import torch
+
+from model.video.chunk import ChunkMasks, Observer, OnProgress
+from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
+from model.video.cues.small_objects import SmallObjects, with_small_objects
+from model.video.spool import ProbabilitySpool
+from model.video.steps.base import Context, Estimate, Step
+from model.video.tracking.multi_object import MultiObjectTracking
+
+
+@dataclass(frozen=True)
+class SubtractPlate(Step):
+    """Segments the static stretches again, against their plate and with the coarse masks as a prior."""
+
+    duration: ClassVar[int] = 3
+
+    subtraction: BackgroundSubtraction
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        first = context.scene.first_subtraction
+        network = context.networks.foreground
+        assert first
+        assert network
+        chunk = context.scene.chunk
+        run = partial(self.subtraction.complete, chunk, first, estimate.coarse, network, context.on_progress)
+        found = cached_masks(context.networks.cache, chunk, (self, estimate.coarse), run)
+        assert found
+        return replace(estimate, corrected=found.registered())
+
+
+@dataclass(frozen=True)
+class SubtractSampledPlate(Step):
+    """Subtracts the plate of the samples from all frames. A close-up hides its plate, and stays uncorrected."""
+
+    duration: ClassVar[int] = 24
+
+    subtraction: BackgroundSubtraction
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        first = context.scene.first_subtraction
+        network = context.networks.foreground
+        assert first
+        assert network
+        prior = torch.stack(list(ProbabilitySpool(estimate.coarse).groups()))  # 16 bits, as after a model
+        chunk = context.scene.whole
+        run = partial(self.subtraction.complete_samples, chunk, first, prior, network, context.on_progress)
+        return replace(estimate, corrected=cached_masks(context.networks.cache, chunk, (self, prior), run))
+
+
+@dataclass(frozen=True)
+class AddSmallObjects(Step):
+    """Subtracts a plate that follows the camera, and again at a higher resolution if the objects are tiny."""
+
+    duration: ClassVar[int] = 2
+
+    verification: SmallObjects
+    subtraction: BackgroundSubtraction
+    tracking: MultiObjectTracking
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        known = estimate.found
+        progress = Observer(on_progress=context.on_progress)
+        found = self._added_to(known, context, progress.between(0.0, 0.5))
+        if not known.sharp_frames and (camera := self.subtraction.zoomed_camera(context.scene.chunk, found.masks)):
+            found = self._added_to(ChunkMasks.of(camera, known.masks.groups()), context, progress.between(0.5, 1.0))
+        return replace(estimate, corrected=found)
+
+    def _added_to(self, known: ChunkMasks, context: Context, on_progress: OnProgress) -> ChunkMasks:
+        chunk = context.scene.chunk
+        networks = context.networks
+        assert networks.following
+        followed = self.subtraction.follow(chunk, known, networks.following, on_progress)
+        # These tracks only group the candidates, and the mirror image would link more of what parallax causes.
+        tracks = self.tracking.track(
+            followed.masks, followed.camera, chunk.frame_rate, networks.close_ups, adds_mirror=False
+        )
+        small = self.verification.select(chunk, followed, tracks, known, networks)
+        return replace(known, masks=ProbabilitySpool(map(with_small_objects, known.masks.groups(), small)))

@@ -1,0 +1,155 @@
+"""The HTTP routes of the review page: clips by index, run-length encoded masks, videos and corrections."""
+
+from __future__ import annotations
+
+import mimetypes
+from pathlib import Path
+from typing import Annotated, Any
+
+from fastapi import APIRouter, Body, Depends, FastAPI, Query, Request, Response
+from fastapi.responses import FileResponse
+from fastapi.staticfiles import StaticFiles
+
+from model.errors import GwmError
+from pipelines.loopback import error_response
+from pipelines.review.state import describe_clip, describe_clips, describe_state, is_video
+from tasks.base.errors import FootageError, InputError
+from tasks.review.session.browser import encode_runs
+from tasks.review.session.session import ReviewSession
+from tasks.visualisation.pages import TEMPLATES
+
+_STATIC = Path(__file__).with_name("static")
+_MAX_BODY_BYTES = 64 << 20  # the largest request body is the image of a clicked frame
+_MAX_FRAMES_PER_REQUEST = 100
+
+Coordinate = Annotated[int, Query(ge=0)]
+
+
+class _VideoResponse(FileResponse):
+    """With Starlette's small default chunks, sending a video takes more time than drawing the masks."""
+
+    chunk_size = 1 << 20
+
+
+async def _read_body(request: Request) -> bytes:
+    chunks = []
+    length = 0
+    async for chunk in request.stream():
+        length += len(chunk)
+        if length > _MAX_BODY_BYTES:
+            raise InputError(f"the request is larger than {_MAX_BODY_BYTES >> 20} MB: expected the image of one frame")
+        chunks.append(chunk)
+    return b"".join(chunks)
+
+
+FrameImage = Annotated[bytes, Depends(_read_body)]
+
+
+async def _footage_error_response(request: Request, error: FootageError) -> Response:
+    return await error_response(request, InputError(error.detail))
+
+
+def build_app(session: ReviewSession, prefix: str) -> FastAPI:
+    """Return the application, with all paths under ``prefix``."""
+    app = FastAPI(
+        openapi_url=None,
+        exception_handlers={GwmError: error_response, OSError: error_response, FootageError: _footage_error_response},
+    )
+    app.include_router(_read_routes(session), prefix=prefix)
+    app.include_router(_edit_routes(session), prefix=prefix)
+    app.mount(prefix, StaticFiles(directory=_STATIC, html=True))
+    return app
+
+
+def _read_routes(session: ReviewSession) -> APIRouter:
+    routes = APIRouter()
+
+    @routes.get("/base.css")
+    def style() -> FileResponse:
+        return FileResponse(TEMPLATES / "style.css")
+
+    @routes.get("/clips")
+    def clips() -> dict[str, Any]:
+        return describe_clips(session)
+
+    @routes.get("/clips/{index}")
+    def clip(index: int) -> dict[str, Any]:
+        return describe_clip(session.show(index))
+
+    @routes.get("/clips/{index}/state")
+    def state(index: int, known: int = 0) -> dict[str, Any]:
+        return describe_state(session.clip(index), known)
+
+    @routes.get("/clips/{index}/ids")
+    def ids(index: int, first: int, count: Annotated[int, Query(ge=1, le=_MAX_FRAMES_PER_REQUEST)] = 1) -> Response:
+        clip = session.clip(index).clip
+        frames = range(first, min(first + count, clip.num_frames))
+        content = b"".join(encode_runs(clip.ids(frame)) for frame in frames)
+        return Response(content, media_type="application/octet-stream")
+
+    @routes.get("/clips/{index}/{kind}.mp4")
+    def video(index: int, kind: str) -> FileResponse:
+        clip = session.clip(index).clip
+        if kind == "overlay":
+            return _VideoResponse(clip.folder / "overlay.mp4")
+        if kind == "copy":
+            return _VideoResponse(session.proxy_video(index))
+        if not is_video(clip.source):
+            raise InputError(f"{clip.source} is not a video file on this machine")
+        return _VideoResponse(clip.source, media_type=mimetypes.guess_type(clip.source)[0])
+
+    return routes
+
+
+def _edit_routes(session: ReviewSession) -> APIRouter:
+    routes = APIRouter(prefix="/clips/{index}")
+
+    @routes.post("/click")
+    def click(
+        index: int,
+        frame: int,
+        x: Coordinate,
+        y: Coordinate,
+        image: FrameImage,
+        target: int | None = None,
+        on_mask: bool | None = None,
+    ) -> dict[str, Any]:
+        edit = session.clip(index).click(frame, (x, y), target, image, on_mask=on_mask)
+        return {"object": edit.object if edit else None, "adds": getattr(edit, "adds", True)}
+
+    @routes.post("/expect")
+    def prefetch_click(
+        index: int, frame: int, x: Coordinate, y: Coordinate, image: FrameImage, target: int | None = None
+    ) -> bool:
+        return session.clip(index).prefetch_click(frame, (x, y), target, image)
+
+    @routes.post("/prepare")
+    def prepare(index: int) -> None:
+        session.clip(index).start_worker()
+
+    @routes.post("/corrections")
+    def correct(index: int, fields: Annotated[dict[str, Any], Body()]) -> dict[str, Any]:
+        correction = session.clip(index).correct(fields)
+        return {"object": getattr(correction, "into", getattr(correction, "object", None))}
+
+    @routes.post("/undo")
+    def undo(index: int) -> bool:
+        return session.clip(index).undo()
+
+    @routes.post("/redo")
+    def redo(index: int) -> bool:
+        return session.clip(index).redo()
+
+    @routes.post("/save")
+    def save(index: int) -> None:
+        session.save(index)
+
+    @routes.post("/reviewed")
+    def mark_reviewed(index: int, is_reviewed: Annotated[bool, Body(embed=True)]) -> None:
+        session.clip(index).clip.mark_reviewed(is_reviewed=is_reviewed)
+
+    @routes.post("/copy")
+    def make_proxy_video(index: int) -> None:
+        session.proxy_video(index)
+
+    return routes

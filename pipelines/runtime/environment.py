@@ -1,0 +1,136 @@
+"""Settings, and the environment variables that Prefect, Ray and MLflow read when they are imported.
+
+The command line calls ``prepare_environment`` before it imports these libraries. Flow runs of a Prefect worker inherit
+the variables from ``gwm up``.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+import warnings
+from pathlib import Path
+
+from pydantic import ValidationError
+from pydantic_core import ErrorDetails
+
+from pipelines.runtime.password import CLIENT_VARIABLES, MLFLOW_USER, read_password
+from pipelines.runtime.servers import running_url
+from tasks.base.errors import ConfigError, InputError
+from tasks.base.settings import (
+    RAY_DEFAULTS,
+    START_SECONDS,
+    Settings,
+    bypass_proxy_for_loopback,
+    job_environment,
+    local_ray_authentication,
+)
+
+PROJECT_ROOT = Path(__file__).resolve().parents[2]
+"""The checkout, or site-packages for an installed wheel. Deployments run in this folder."""
+
+EXPERIMENTS = Path(__file__).resolve().parents[1] / "experiments"
+"""Folder of the presets."""
+
+
+def load_settings() -> Settings:
+    """Read the settings from the environment; raises ConfigError that names each invalid variable."""
+    try:
+        settings = Settings()
+    except ValidationError as error:
+        problems = "; ".join(_problem(item) for item in error.errors())
+        raise ConfigError(f"settings are not valid: {problems}") from error
+    try:
+        settings.home_path  # noqa: B018 - creates the folder
+    except OSError as error:
+        raise ConfigError(
+            f"GWM_HOME={settings.home}: cannot create the folder ({error.strerror}); set it to a writable one"
+        ) from error
+    return settings
+
+
+def _problem(item: ErrorDetails) -> str:
+    """Describe a validation error by its variable: GWM_DECODE_THREADS for the field ``decode.threads``."""
+    if isinstance(cause := item.get("ctx", {}).get("error"), InputError):
+        return str(cause)  # it names the variable
+    variable = f"GWM_{'_'.join(map(str, item['loc']))}".upper()
+    what = "no such setting" if item["type"] == "unexpected_keyword_argument" else item["msg"]
+    return f"{variable}={item['input']!r}: {what}"
+
+
+def environment_defaults(settings: Settings, *, debug: bool = False) -> dict[str, str]:
+    """Return default environment variables: no telemetry, no library logs on the terminal, all files in GWM_HOME."""
+    home = settings.home_path
+    variables = {
+        "DO_NOT_TRACK": "1",
+        "GIT_PYTHON_REFRESH": "quiet",  # MLflow warns on a machine without git
+        "MLFLOW_DISABLE_TELEMETRY": "true",
+        "PREFECT_HOME": str(home / "prefect"),
+        "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
+        # By default Prefect keeps leases in memory, so after a restart of the server their locks are never released.
+        "PREFECT_SERVER_CONCURRENCY_LEASE_STORAGE": "prefect.server.concurrency.lease_storage.filesystem",
+        # Creating the database takes 10 s on an idle machine; the default of 20 s is too short for a busy one.
+        "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": str(START_SECONDS),
+        "PREFECT_SERVER_UI_SHOW_PROMOTIONAL_CONTENT": "false",
+        "RAY_TRAIN_ENABLE_STATE_TRACKING": "0",
+        **RAY_DEFAULTS,
+        **job_environment(),
+    }
+    if not debug:
+        # Prefect would print the traceback of every failed run.
+        variables["PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"] = "CRITICAL"
+    if api_url := running_url("prefect", settings):
+        variables["PREFECT_API_URL"] = api_url
+    if api_url or os.environ.get("PREFECT_API_URL"):
+        # Wait up to 68 minutes for a server that is restarting. Prefect's temporary server would never come back.
+        variables["PREFECT_CLIENT_MAX_RETRIES"] = "11"
+        variables["PREFECT_CLIENT_RETRY_EXTRA_CODES"] = "500"  # its answer while its database is down
+    return variables
+
+
+def passwords_of_own_servers(settings: Settings) -> dict[str, str]:
+    """Return the password's variables for the servers of ``gwm up`` that this process uses. No other server gets it."""
+    variables = {}
+    for name, url in (("prefect", os.environ.get("PREFECT_API_URL")), ("mlflow", settings.mlflow_tracking_uri)):
+        if url and url.rstrip("/").replace("//localhost:", "//127.0.0.1:") == running_url(name, settings):
+            variables[CLIENT_VARIABLES[name]] = read_password(settings)
+            variables |= MLFLOW_USER if name == "mlflow" else {}
+    return variables
+
+
+def prepare_environment(settings: Settings, *, debug: bool = False) -> None:
+    """Apply ``environment_defaults`` to unset variables. Call it before importing Prefect, Ray, MLflow or torch.
+
+    It also sets the servers' password, exempts loopback from any proxy, and hides all GPUs if ``GWM_DEVICE=cpu``.
+    """
+    for name, value in environment_defaults(settings, debug=debug).items():
+        os.environ.setdefault(name, value)
+    logging.raiseExceptions = debug  # Prefect would print every batch of logs that its server cannot store
+    os.environ.update(passwords_of_own_servers(settings))
+    bypass_proxy_for_loopback()
+    if settings.device == "cpu":  # torch's optimisers and autograd look for GPUs even when all tensors are on the CPU
+        os.environ["CUDA_VISIBLE_DEVICES"] = ""
+        warnings.filterwarnings("ignore", "CUDA initialization")
+
+
+def prepare_ray_driver(settings: Settings) -> None:
+    """Set what ``ray.init`` would set while Prefect's threads are running. A server must not inherit these."""
+    os.environ.setdefault("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")
+    if not settings.ray_address:
+        os.environ.update(local_ray_authentication())
+
+
+class _Terminal(logging.Handler):
+    """Writes plain messages to the current ``sys.stderr``, which a progress bar replaces while it is shown."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        sys.stderr.write(f"{record.getMessage()}\n")
+
+
+def show_warnings() -> None:
+    """Print this project's warnings, which would otherwise be hidden along with Prefect's console log."""
+    for name in ("model", "tasks", "pipelines"):
+        logger = logging.getLogger(name)
+        if not any(isinstance(handler, _Terminal) for handler in logger.handlers):
+            logger.addHandler(_Terminal(logging.WARNING))

@@ -1,0 +1,108 @@
+"""Safeguards for Prefect's local database, and for the temporary server that Prefect starts when no API URL is set."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import signal
+import sqlite3
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from importlib import metadata, util
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import wrapt
+from pydantic import SecretStr
+
+from pipelines.runtime.password import SERVER_VARIABLES
+from tasks.base.errors import ServiceError
+from tasks.base.orphans import mortal_environment
+
+_SERVER_MODULE = "prefect.server.api.server"  # Prefect's client imports it only to start a temporary server
+
+
+def guard_temporary_server() -> None:
+    """Wrap the start of Prefect's temporary server. Commands that never run a flow import nothing for this."""
+    wrapt.register_post_import_hook(_wrap, _SERVER_MODULE)
+
+
+def _wrap(module: ModuleType) -> None:
+    wrapt.wrap_function_wrapper(module, "SubprocessASGIServer.start", _start)
+    wrapt.wrap_function_wrapper(module, "SubprocessASGIServer._run_uvicorn_command", _run_guarded)
+
+
+def _run_guarded(_: Callable[..., Any], server: Any, *__: Any) -> Any:
+    """Start the server as Prefect does, but with a password, behind the guard, and ending with this process."""
+    from prefect.settings import get_current_settings
+
+    command = [sys.executable, "-P", "-m", "uvicorn", "--factory", f"{__package__}.guard:prefect_app"]
+    command += ["--app-dir", str(Path(__file__).parents[2]), "--log-level", "error", "--lifespan", "on"]
+    command += ["--host", "127.0.0.1", "--port", str(server.port)]
+    variables = get_current_settings().to_environment_variables(exclude_unset=True)
+    variables |= {"PREFECT_UI_ENABLED": "0", "PREFECT__SERVER_EPHEMERAL": "1", "PREFECT__SERVER_FINAL": "1"}
+    variables[SERVER_VARIABLES["prefect"]] = _client_password()
+    return subprocess.Popen(command, env=os.environ | variables | mortal_environment())
+
+
+def _client_password() -> str:
+    """Return the password that this process's clients send. Without one, they get a new one that is not stored."""
+    from prefect.context import GLOBAL_SETTINGS_CONTEXT
+    from prefect.settings import get_current_settings
+
+    current = get_current_settings()
+    if not current.api.auth_string:
+        root = GLOBAL_SETTINGS_CONTEXT.settings  # that of other threads
+        root.api.auth_string = root.api.auth_string or SecretStr(secrets.token_hex(32))
+        current.api.auth_string = root.api.auth_string
+    return current.api.auth_string.get_secret_value()
+
+
+def _start(start: Callable[..., None], server: Any, arguments: tuple[Any, ...], options: dict[str, Any]) -> None:
+    from prefect.settings import get_current_settings
+
+    if not server.running:
+        require_readable_database(get_current_settings().to_environment_variables(exclude_unset=True))
+    # The server inherits the blocked signal and survives Ctrl-C, so that the flow can still record that it crashed.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        start(*arguments, **options)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    # An exit hook stops the server, and the default handler would skip it.
+    if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+
+
+def require_readable_database(environment: Mapping[str, str]) -> None:
+    """Check the SQLite database that a Prefect server with these environment variables would open.
+
+    Raises:
+        ServiceError: The database is damaged or comes from a newer Prefect. The server would fail to start, which
+            Prefect reports only after minutes.
+    """
+    urls = (environment.get(f"PREFECT_{part}_DATABASE_CONNECTION_URL") for part in ("SERVER", "API"))
+    url = next(filter(None, urls), f"sqlite:///{environment.get('PREFECT_HOME', '~/.prefect')}/prefect.db")
+    file = Path(url.partition(":///")[2]).expanduser().absolute()
+    if not url.startswith("sqlite") or not file.is_file():
+        return
+    advice = "move it away (it holds only Prefect's run history and deployments), or set PREFECT_HOME to another folder"
+    try:
+        with closing(sqlite3.connect(file)) as database:
+            revisions = database.execute("SELECT version_num FROM alembic_version").fetchall()
+    except sqlite3.OperationalError:  # still empty, or locked by another command
+        return
+    except sqlite3.DatabaseError as error:
+        raise ServiceError(f"Prefect's database {file} is damaged ({error}): {advice}") from error
+    spec = util.find_spec("prefect")
+    migrations = Path(str(spec and spec.origin)).parent.glob("server/database/_migrations/versions/sqlite/*.py")
+    known = "".join(migration.read_text(encoding="utf-8") for migration in migrations)
+    if unknown := [revision for (revision,) in revisions if known and revision not in known]:
+        raise ServiceError(
+            f"{file} was written by a newer Prefect than the installed {metadata.version('prefect')} (unknown schema "
+            f"revision {unknown[0]}): upgrade Prefect, {advice}"
+        )

@@ -1,0 +1,1 @@
+"""Training code of the checkpoints in ``tasks/weights/bundled``; ``python -m recipes`` runs it."""

@@ -1,0 +1,1 @@
+"""What every other package needs: errors, settings and limits, secrets, the release, and reading documents."""

@@ -1,0 +1,200 @@
+"""Assigns the items of a pool to its actors, replaces broken actors, and yields to other jobs.
+
+A crash or an unexpected exception may be the fault of the item or of the actor. The item is therefore tried again, if
+possible on an actor whose last item succeeded. Ray's own retries would all go to the same actor, and fail within
+milliseconds if its node is lost.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, Literal, TypeVar
+
+import ray
+from ray.exceptions import RayError, RayTaskError
+
+from tasks.base.errors import DeviceError, GwmError
+from tasks.compute.actors import Actor, ActorGroup, cause_of
+from tasks.compute.contention import Claim, choose_yielding, describe_claims, read_claims, read_nodes, read_precedence
+from tasks.compute.free_gpus import gpus_for_pool
+from tasks.compute.shares import PoolResources
+
+Item = TypeVar("Item")
+
+logger = logging.getLogger(__name__)
+
+POLL_SECONDS = 3.0
+"""How often a pool looks at the other jobs."""
+
+_MAX_FAILURES = 3  # in a row, before an actor is replaced
+
+
+@dataclass(frozen=True, kw_only=True)
+class PoolResult(Generic[Item]):
+    """The result of one item.
+
+    ``status`` is ``done`` (see ``value``), ``raised`` (see ``error``), or ``died`` if the process crashed in the last
+    of ``attempts`` tries.
+    """
+
+    item: Item
+    status: Literal["done", "raised", "died"]
+    attempts: int = 1
+    value: Any = None
+    error: BaseException | None = None
+
+
+@dataclass(frozen=True)
+class _Assignment(Generic[Item]):
+    actor: Actor
+    item: Item
+    attempt: int
+
+
+class Scheduler(Generic[Item]):
+    """The state of a running pool. Its caller fills ``queue``, and alternates ``assign`` and ``collect``."""
+
+    def __init__(self, actors: ActorGroup, share: PoolResources, max_attempts: int) -> None:
+        self.queue = deque[Item]()
+        self._retries = deque[tuple[Item, int]]()  # with the number of the next attempt
+        self._actors = actors
+        self._share = share
+        self._max_attempts = max_attempts
+        self._idle: list[Actor] = []
+        self._busy: dict[ray.ObjectRef, _Assignment[Item]] = {}  # oldest first
+        self._failed_places: set[str] = set()
+        self._next_poll = 0.0
+        self._is_contended = False
+
+    @property
+    def has_work(self) -> bool:
+        """Whether an item has no result yet."""
+        return bool(self.queue or self._retries or self._busy)
+
+    def assign(self, is_wanted: Callable[[Item], bool] = lambda item: True) -> None:
+        """Give items to idle actors, and request the actors that the remaining items need."""
+        if time.monotonic() >= self._next_poll:
+            self._look_at_others()
+        self._stop(self._actors.surplus_with_gpu(self._idle))
+        for actor in list(self._idle):
+            while self.queue and not is_wanted(self.queue[0]):
+                self.queue.popleft()
+            if self._retries and self._may_retry(actor):
+                work = _Assignment(actor, *self._retries.popleft())
+            elif self.queue:
+                work = _Assignment(actor, self.queue.popleft(), attempt=1)
+            else:
+                continue
+            self._idle.remove(actor)
+            self._busy[self._actors.send(actor, work.item)] = work
+        if not self._is_contended:
+            num_started = len(self._busy) + len(self._idle)
+            num_wanted = max(0, self._share.num_actors - num_started) + self._share.num_waiting
+            for _ in range(min(num_wanted, len(self.queue) + len(self._retries)) - len(self._actors.starting)):
+                self._actors.add()
+
+    def release_unused(self) -> None:
+        """If no item waits, stop the actors that have none, also those that are still starting."""
+        if not (self.queue or self._retries):
+            self._stop_unused()
+
+    def collect(self) -> list[PoolResult[Item]]:
+        """Wait up to ``POLL_SECONDS`` for actors to start or to finish, and return the final results."""
+        calls = [*self._busy, *self._actors.starting]
+        if not calls:
+            time.sleep(POLL_SECONDS if self._is_contended else 0)
+            return []
+        first, _ = ray.wait(calls, num_returns=1, timeout=POLL_SECONDS)
+        results: list[PoolResult[Item]] = []
+        for call in ray.wait(calls, num_returns=len(calls), timeout=0)[0] or first:  # one wait per call would be slow
+            if call in self._busy:
+                results += filter(None, [self._finish(call)])
+            elif actor := self._actors.finish_start(call):
+                actor.num_failures = int(actor.place in self._failed_places)  # it may have the same broken GPU
+                self._idle.append(actor)
+        return results
+
+    def _may_retry(self, actor: Actor) -> bool:
+        if not actor.num_failures:
+            return True
+        started = (*self._idle, *(each.actor for each in self._busy.values()))
+        return not self.queue and all(other.num_failures for other in started)
+
+    def _finish(self, call: ray.ObjectRef) -> PoolResult[Item] | None:
+        """Return the result of a finished call, or None if its item is tried again."""
+        work = self._busy.pop(call)
+        result = _result(call, work)
+        is_unexpected = result.error is not None and not isinstance(result.error, GwmError)
+        is_retried = is_unexpected and work.attempt < self._max_attempts
+        if result.status == "died":
+            self._actors.stop(work.actor)
+        elif result.error is None:
+            work.actor.num_failures = 0
+        elif is_retried or isinstance(result.error, DeviceError):
+            self._count_failure(work.actor, result.error)
+        if work.actor in self._actors.alive:
+            self._idle.append(work.actor)
+        if is_retried:
+            self._retries.append((work.item, work.attempt + 1))
+        return None if is_retried else result
+
+    def _count_failure(self, actor: Actor, error: BaseException) -> None:
+        actor.num_failures += 1
+        if isinstance(error, DeviceError) or actor.num_failures >= _MAX_FAILURES:
+            if actor.place not in self._failed_places:
+                logger.warning("replacing a worker on %s, and giving its work to others: %r", actor.place, error)
+            self._failed_places.add(actor.place)
+            self._actors.stop(actor)
+
+    def _look_at_others(self) -> None:
+        share = self._share
+        self._next_poll = time.monotonic() + POLL_SECONDS
+        if share.is_cluster and share.num_gpus and not share.requires_gpu:
+            nodes = read_nodes()
+            count = gpus_for_pool(share, nodes, self._claims_of_others(), read_precedence())
+            is_limited = count < sum(node.get("GPU", 0) for node in nodes.values())
+            self._actors.max_with_gpu = count * int(1 / share.num_gpus) if is_limited else None
+        if share.is_background:
+            self._yield_to_others()
+
+    def _claims_of_others(self) -> list[Claim]:
+        pool = ray.get_runtime_context().get_job_id(), self._share.purpose
+        return [claim for claim in read_claims(pending=False) if (claim.job_id, claim.purpose) != pool]
+
+    def _yield_to_others(self) -> None:
+        """Stop the actors whose resources pending jobs lack: first unused ones, then those with the newest items."""
+        pending = read_precedence()
+        self._is_contended = bool(pending)
+        if not pending:
+            return
+        self._actors.stop(*self._actors.starting.values())
+        actors = [*self._idle, *(work.actor for work in reversed(self._busy.values()))]
+        own = [self._actors.claim_of(actor) for actor in actors]
+        others = self._claims_of_others()
+        yielding = [actors[number] for number in choose_yielding(pending, read_nodes(), others, own)]
+        if yielding:
+            logger.warning("%s yields to %s, and continues afterwards", self._share.purpose, describe_claims(pending))
+        self._stop(yielding)
+        for call in [call for call, work in reversed(self._busy.items()) if work.actor in yielding]:
+            self.queue.appendleft(self._busy.pop(call).item)
+
+    def _stop(self, actors: Sequence[Actor]) -> None:
+        self._actors.stop(*actors)
+        self._idle = [actor for actor in self._idle if actor not in actors]
+
+    def _stop_unused(self) -> None:
+        self._actors.stop(*self._actors.starting.values(), *self._idle)
+        self._idle.clear()
+
+
+def _result(call: ray.ObjectRef, work: _Assignment[Item]) -> PoolResult[Item]:
+    try:
+        return PoolResult(item=work.item, status="done", attempts=work.attempt, value=ray.get(call))
+    except RayTaskError as error:
+        return PoolResult(item=work.item, status="raised", attempts=work.attempt, error=cause_of(error))
+    except RayError as error:
+        return PoolResult(item=work.item, status="died", attempts=work.attempt, error=error)

@@ -1,0 +1,292 @@
+"""Shards, clips, videos and versions of a dataset as plain values. ``catalog.py`` reads them from the Delta log."""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import cache, cached_property
+from itertools import groupby
+from typing import Annotated, Any
+
+import pyarrow as pa
+from pydantic import Field, ValidationError
+
+from model.memory import return_free_memory
+from tasks.base.credentials import conceal
+from tasks.base.errors import DatasetError
+from tasks.dataset.recipe import Recipe, flow_frames
+from tasks.dataset.tables import FRAMES_TABLE, MASKS_TABLE
+from tasks.storage.location import Location, location
+
+_BATCH_ROWS = 4096
+
+ClipKey = tuple[str, str, int]
+"""Identity of a clip: video_id, recipe_hash, shot."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredShard:
+    """A Parquet file of the frames or masks table. Row i is frame ``first_frame + i`` of shot number ``shot``.
+
+    ``path`` is relative to the table's folder.
+    """
+
+    path: str
+    num_bytes: int
+    num_rows: int
+    first_frame: int
+    shot: int = 0
+
+
+@dataclass(frozen=True, kw_only=True)
+class WrittenShard(StoredShard):
+    """A shard that is not published yet, with its video's columns. ``time_range`` bounds its ``time_seconds``."""
+
+    video_id: str
+    recipe: Recipe
+    clip: str
+    source: str
+    width: int
+    height: int
+    time_range: tuple[float, float]
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredClip:
+    """One shot of a stored video, the unit of training."""
+
+    video_id: str
+    recipe_hash: str
+    recipe: Recipe
+    shot: int
+    clip: str
+    source: str
+    width: int
+    height: int
+    shards: tuple[StoredShard, ...]
+
+    @property
+    def key(self) -> ClipKey:
+        """Identity of the clip."""
+        return self.video_id, self.recipe_hash, self.shot
+
+    @property
+    def num_frames(self) -> int:
+        """Number of frames in all shards."""
+        return sum(shard.num_rows for shard in self.shards)
+
+    def flow_frames(self, gap: int) -> range:
+        """Return the frames that have stored optical flow over ``gap``."""
+        return flow_frames(self.num_frames, gap, self.recipe.flow_stride) if gap in self.recipe.gaps else range(0)
+
+    def shard_of(self, frame: int) -> StoredShard:
+        """Return the shard that contains a frame. Raises DatasetError when the clip has no such frame."""
+        for shard in self.shards:
+            if 0 <= frame - shard.first_frame < shard.num_rows:
+                return shard
+        raise DatasetError(f"clip {self.clip!r} has frames 0 to {self.num_frames - 1}, got {frame}")
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredVideo:
+    """One video of a dataset version, the unit of ingest: all its shots are published and removed together.
+
+    Attributes:
+        shards: ordered by shot, then by frame.
+        num_shots: shots in the whole video, including those that were skipped as near-duplicates.
+        published_ms: when its rows were last written, in milliseconds of Unix time.
+    """
+
+    video_id: str
+    recipe_hash: str
+    recipe: Recipe
+    clip: str
+    source: str
+    width: int
+    height: int
+    shards: tuple[StoredShard, ...]
+    num_shots: int = 1
+    published_ms: int = 0
+
+    @cached_property
+    def clips(self) -> tuple[StoredClip, ...]:
+        """The shots in order. A single shot is named like the video; several get their shot number appended."""
+        return tuple(
+            StoredClip(
+                video_id=self.video_id,
+                recipe_hash=self.recipe_hash,
+                recipe=self.recipe,
+                shot=shot,
+                clip=self.clip if self.num_shots == 1 else f"{self.clip}_shot{shot:03d}",
+                source=self.source,
+                width=self.width,
+                height=self.height,
+                shards=tuple(shards),
+            )
+            for shot, shards in groupby(self.shards, key=lambda shard: shard.shot)
+        )
+
+    @property
+    def num_frames(self) -> int:
+        """Number of frames in all shots."""
+        return sum(shard.num_rows for shard in self.shards)
+
+    @property
+    def num_bytes(self) -> int:
+        """Size of all shards."""
+        return sum(shard.num_bytes for shard in self.shards)
+
+
+@dataclass(frozen=True, kw_only=True)
+class DatasetPin:
+    """Identifies one version of a dataset, so that a training run can be repeated on the same data."""
+
+    uri: str
+    version: int
+    content: Annotated[str | None, Field(exclude=True)] = field(default=None, compare=False)
+    """A hash of the version's videos and their recipes, which tells it from another dataset at the same URI."""
+
+    def __str__(self) -> str:
+        return f"{self.uri} version {self.version}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class DatasetSnapshot:
+    """The content of one version of a dataset. Videos are sorted by clip name.
+
+    Attributes:
+        created: when the first version of the dataset was committed (UTC).
+        masks: filled by ``masks.with_masks``: for each segmented clip, a copy whose ``shards`` are its mask shards.
+    """
+
+    uri: str
+    version: int
+    videos: tuple[StoredVideo, ...]
+    created: datetime
+    masks: Mapping[ClipKey, StoredClip] = field(default_factory=dict, hash=False)
+
+    @cached_property
+    def pin(self) -> DatasetPin:
+        """The URI, version and content hash of this snapshot."""
+        videos = sorted(f"{video.video_id} {video.recipe_hash} {video.num_frames}" for video in self.videos)
+        content = hashlib.sha256("\n".join(videos).encode()).hexdigest()[:16]
+        return DatasetPin(uri=self.uri, version=self.version, content=content)
+
+    @property
+    def frames(self) -> Location:
+        """Folder of the shards: ``snapshot.frames / shard.path``."""
+        return location(self.uri) / FRAMES_TABLE
+
+    @property
+    def mask_folder(self) -> Location:
+        """Folder of the mask shards."""
+        return location(self.uri) / MASKS_TABLE
+
+    @cached_property
+    def clips(self) -> tuple[StoredClip, ...]:
+        """The shots of all videos, in order. Clips with the same name get the start of their video id appended."""
+        clips = [clip for video in self.videos for clip in video.clips]
+        counts = Counter(clip.clip.casefold() for clip in clips)
+        return tuple(
+            replace(clip, clip=f"{clip.clip}-{clip.video_id[:8]}") if counts[clip.clip.casefold()] > 1 else clip
+            for clip in clips
+        )
+
+    @cached_property
+    def gaps(self) -> tuple[int, ...]:
+        """Frame gaps over which every video has optical flow, apart from camera samples that store none."""
+        stored = {video.recipe.gaps for video in self.videos if not video.recipe.has_flow_on_demand}
+        return tuple(gap for gap in min(stored, default=()) if all(gap in gaps for gaps in stored))
+
+    @property
+    def num_frames(self) -> int:
+        """Number of frames in all videos."""
+        return sum(video.num_frames for video in self.videos)
+
+    @property
+    def num_bytes(self) -> int:
+        """Size of all shards."""
+        return sum(video.num_bytes for video in self.videos)
+
+
+@dataclass(frozen=True, kw_only=True)
+class DatasetVersion:
+    """One entry of a dataset's history. The time is in UTC."""
+
+    version: int
+    time: datetime
+    operation: str
+    num_videos: int
+    num_clips: int
+    num_frames: int
+
+
+def videos_of_entries(entries: pa.Table, place: str) -> tuple[StoredVideo, ...]:
+    """Group log entries (``read_entries``) into videos, sorted by clip name, then id.
+
+    Raises DatasetError for an unknown recipe.
+    """
+    if len(entries) > _BATCH_ROWS:
+        return_free_memory()  # of reading the log
+    ordered = entries.sort_by([("min.video_id", "ascending"), ("min.recipe_hash", "ascending")])
+    by_video = groupby(entry_rows(ordered), lambda entry: (entry["min.video_id"], sys.intern(entry["min.recipe_hash"])))
+    groups = ((key, list(rows)) for key, rows in by_video)
+    recipe_of = cache(lambda text: _recipe(text, place))
+    videos = (_video(key, rows, recipe_of(rows[0]["min.recipe"])) for key, rows in groups)
+    return tuple(sorted(videos, key=lambda video: (video.clip, video.video_id)))
+
+
+def entry_rows(entries: pa.Table) -> Iterator[dict[str, Any]]:
+    """Yield log entries as dictionaries. Converting all at once would take 2 kB for each."""
+    for batch in entries.to_batches(_BATCH_ROWS):
+        yield from batch.to_pylist()
+
+
+def recipes_of_entries(entries: pa.Table, place: str) -> Counter[Recipe]:
+    """Count the videos of each recipe, in the order of their first clip names."""
+    groups = entries.group_by("min.recipe").aggregate([("min.video_id", "count_distinct"), ("min.clip", "min")])
+    counts = Counter[Recipe]()
+    for group in groups.sort_by("min.clip_min").to_pylist():
+        counts[_recipe(group["min.recipe"], place)] += group["min.video_id_count_distinct"]
+    return counts
+
+
+def _video(key: tuple[str, str], rows: list[dict[str, Any]], recipe: Recipe) -> StoredVideo:
+    shards = tuple(sorted(map(shard_of_entry, rows), key=lambda shard: (shard.shot, shard.first_frame)))
+    return StoredVideo(
+        video_id=key[0],
+        recipe_hash=key[1],
+        recipe=recipe,
+        clip=rows[0]["min.clip"],
+        source=conceal(rows[0]["min.source"]),  # earlier releases stored the secrets of a URI
+        width=rows[0]["min.width"],
+        height=rows[0]["min.height"],
+        shards=shards,
+        num_shots=shards[-1].shot + 1,
+        published_ms=max(row["modification_time"] for row in rows),
+    )
+
+
+def shard_of_entry(entry: Mapping[str, Any]) -> StoredShard:
+    """Return the shard that a log entry describes."""
+    return StoredShard(
+        path=entry["path"],
+        num_bytes=entry["size_bytes"],
+        num_rows=entry["num_records"],
+        first_frame=entry["min.frame_index"],
+        shot=entry.get("min.shot") or 0,  # schema version 1 had no shots
+    )
+
+
+def _recipe(text: str, place: str) -> Recipe:
+    try:
+        return Recipe.model_validate_json(text)
+    except ValidationError as error:
+        raise DatasetError(
+            f"{place} was made with a recipe that this version of the project does not know ({text}); "
+            "use the version that made it, or ingest into a new dataset"
+        ) from error

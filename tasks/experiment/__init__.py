@@ -1,0 +1,1 @@
+"""What a training computes: its typed settings, their presets, and the stored form of earlier releases."""

@@ -1,0 +1,188 @@
+"""Writes frames and their stored masks as a detection dataset with one class. SPLIT is train, valid or test::
+
+yolo    data.yaml  SPLIT/images/NAME.jpg  SPLIT/labels/NAME.txt
+coco    SPLIT/_annotations.coco.json  SPLIT/NAME.jpg
+both    README.txt  contact_sheet.jpg
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import groupby
+from typing import Any
+
+import cv2
+import numpy as np
+
+from model.masks.shapes import Image
+from tasks.base.errors import DatasetError, InputError
+from tasks.base.text import plural
+from tasks.dataset.clips import read_clips
+from tasks.dataset.masks import read_masks, read_objects
+from tasks.dataset.rows import read_rows
+from tasks.dataset.snapshot import DatasetSnapshot
+from tasks.inspection.detection_frames import (
+    SPLITS,
+    Frame,
+    Splits,
+    scan_clip,
+    split_frames,
+    with_stored_times,
+    within_budget,
+)
+from tasks.inspection.outlines import Outline, outlines_in
+from tasks.inspection.visit import Progress, visit
+from tasks.storage.location import Location
+from tasks.visualisation.pictures import contact_sheet, jpeg_bytes, object_colour
+
+DETECTION_FORMATS = ("yolo", "coco")
+DEFAULT_MAX_FRAMES = 2000
+
+_CANDIDATES_PER_FRAME = 50  # bounds the masks that are read from a large dataset
+_DATA_YAML = "train: train/images\nval: valid/images\ntest: test/images\nnc: 1\nnames: [object]\n"
+_SHEET_ROWS, _SHEET_COLUMNS = {"train": 4, "valid": 1, "test": 1}, 5
+_TILE_WIDTH = 384
+_TILE_HEIGHT = 240
+_CAPTION_HEIGHT = 18
+
+_Labelled = tuple[Frame, list[Outline]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Selection:
+    """The frames to export. ``notice`` says where their labels come from, and ``report`` how they were chosen."""
+
+    splits: Splits
+    notice: str
+    report: str
+
+    @property
+    def parts(self) -> list[tuple[str, list[Frame]]]:
+        """The frames of each clip in each split."""
+        return [
+            (split, list(part))
+            for split, frames in self.splits.items()
+            for _, part in groupby(frames, lambda frame: frame.clip.key)
+        ]
+
+
+def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: Progress) -> Selection:
+    """Choose and split the frames of a snapshot with masks. Raises DatasetError if a split would be empty."""
+    if max_frames < len(SPLITS):
+        raise InputError(f"max_frames={max_frames}: expected at least 3, one each for train, valid and test")
+    if not (clips := [clip for clip in snapshot.clips if clip.key in snapshot.masks]):
+        raise DatasetError(f"{snapshot.pin} has no masks to make labels of: run gwm segment-dataset first")
+    stride = sum(clip.num_frames for clip in clips) // (_CANDIDATES_PER_FRAME * max(max_frames, DEFAULT_MAX_FRAMES))
+    scans = list(visit(partial(scan_clip, snapshot, stride), clips, on_progress, lambda clip: clip.clip))
+    chosen = groupby(within_budget([kept for kept, _ in scans], max_frames), lambda frame: frame.clip.key)
+    frames = [frame for _, part in chosen for frame in with_stored_times(snapshot, list(part))]
+    counts = sum((left_out for _, left_out in scans), Counter(usable=sum(len(kept) for kept, _ in scans)))
+    examined = f"Of {plural(counts.total(), 'examined frame')}: " + ", ".join(
+        f"{counts[kind]} {kind}" for kind in dict.fromkeys(("usable", "empty", "doubtful", "repetitive", *counts))
+    )
+    if unsegmented := len(snapshot.clips) - len(clips):
+        examined += f"; skipped {plural(unsegmented, 'clip')} without masks"
+    copies = read_clips(snapshot.uri, ["video_id", "like_video_id"]).drop_null().to_pylist()
+    split_by, splits = split_frames(frames, [(row["video_id"], row["like_video_id"]) for row in copies])
+    if not all(splits.values()):
+        advice = "Raise --max-frames" if len(frames) < counts["usable"] else "Ingest and segment more footage"
+        raise DatasetError(
+            f"{snapshot.pin} gives {plural(len(frames), 'frame')}, too few to split into train, valid and test. "
+            f"{examined}. {advice}; gwm preview shows the masks"
+        )
+    used = {snapshot.masks[frame.clip.key].shards[0].path for frame in frames}
+    methods = ", ".join(sorted({str(masks.method) for masks in read_masks(snapshot.uri) if masks.paths & used}))
+    sizes = ", ".join(f"{len(part)} {split}" for split, part in splits.items())
+    if num_unused := counts["usable"] - sum(map(len, splits.values())):
+        examined += f". Of the usable frames, {num_unused} exceed --max-frames or are too close to another split"
+    return Selection(
+        splits=splits,
+        notice=f"Model-labelled by gwm ({methods}), not checked by a person. Stationary objects may have no label.",
+        report=f"Split by {split_by}: {sizes}. {examined}.",
+    )
+
+
+def write_detection(
+    snapshot: DatasetSnapshot, selection: Selection, target: Location, output: str, on_progress: Progress
+) -> int:
+    """Write the missing frames, then the files that trainers open; return the number of parts that lacked any."""
+    parts = selection.parts
+    num_written = 0
+    labelled = {split: list[_Labelled]() for split in SPLITS}
+    results = visit(partial(_write_part, snapshot, target, output), parts, on_progress, lambda p: p[1][0].clip.clip)
+    for (split, _), (frames, is_new) in zip(parts, results, strict=True):
+        labelled[split] += frames
+        num_written += is_new
+    rows = []
+    for split, frames in labelled.items():
+        count = min(len(frames), _SHEET_ROWS[split] * _SHEET_COLUMNS)
+        shown = [frames[place * len(frames) // count] for place in range(count)]
+        tiles = [_tile(_image_file(target, output, split, each[0]).read_bytes(), split, *each) for each in shown]
+        rows += [tiles[start : start + _SHEET_COLUMNS] for start in range(0, count, _SHEET_COLUMNS)]
+        if output == "coco":
+            (target / f"{split}/_annotations.coco.json").write_bytes(_coco_json(frames, selection.notice))
+    (target / "contact_sheet.jpg").write_bytes(jpeg_bytes(contact_sheet(rows, height=_TILE_HEIGHT + _CAPTION_HEIGHT)))
+    (target / "README.txt").write_bytes(f"{selection.notice}\n{selection.report}\n".encode())
+    if output == "yolo":  # without the key "path", so that the folder can be moved
+        (target / "data.yaml").write_bytes(f"# {selection.notice}\n{_DATA_YAML}".encode())
+    return num_written
+
+
+def _image_file(target: Location, output: str, split: str, frame: Frame) -> Location:
+    return target / f"{split}/{'images/' if output == 'yolo' else ''}{frame.name}.jpg"
+
+
+def _write_part(
+    snapshot: DatasetSnapshot, target: Location, output: str, part: tuple[str, list[Frame]]
+) -> tuple[list[_Labelled], bool]:
+    """Return the labels, and whether a frame was missing. Each image is written last, so it marks a complete frame."""
+    split, frames = part
+    masks = read_objects(snapshot, frames[0].clip, frames=[frame.index for frame in frames])
+    labelled = list(zip(frames, map(outlines_in, masks), strict=True))
+    missing = [each for each in labelled if not _image_file(target, output, split, each[0]).exists()]
+    rows = read_rows(snapshot.frames, frames[0].clip, ["jpeg"], frames=[frame.index for frame, _ in missing])
+    for (frame, outlines), row in zip(missing, rows, strict=True):
+        if output == "yolo":
+            (target / f"{split}/labels/{frame.name}.txt").write_bytes(_yolo_lines(frame, outlines))
+        _image_file(target, output, split, frame).write_bytes(row["jpeg"])
+    return labelled, bool(missing)
+
+
+def _yolo_lines(frame: Frame, outlines: Sequence[Outline]) -> bytes:
+    """Return one polygon per line. A file can not also hold boxes; readers derive them from the polygons."""
+    polygons = (each.bridged() / (frame.clip.width, frame.clip.height) for each in outlines)
+    return "".join(f"0 {' '.join(f'{value:.6f}' for value in polygon.flat)}\n" for polygon in polygons).encode()
+
+
+def _coco_json(labelled: Sequence[_Labelled], notice: str) -> bytes:
+    images = []
+    annotations = list[dict[str, Any]]()
+    for number, (frame, outlines) in enumerate(labelled, 1):
+        size = {"width": frame.clip.width, "height": frame.clip.height}
+        images.append({"id": number, "file_name": f"{frame.name}.jpg", **size})
+        for each in outlines:
+            ids = {"id": len(annotations) + 1, "image_id": number, "category_id": 1, "track_id": each.track}
+            polygons = [polygon.ravel().tolist() for polygon in each.polygons]
+            annotations.append({**ids, "bbox": each.xywh, "area": each.area, "iscrowd": 0, "segmentation": polygons})
+    category = {"id": 1, "name": "object", "supercategory": "object"}  # RF-DETR skips the supercategory "none"
+    head = {"info": {"description": notice}, "licenses": [], "categories": [category]}
+    return json.dumps({**head, "images": images, "annotations": annotations}, separators=(",", ":")).encode()
+
+
+def _tile(jpeg: bytes, split: str, frame: Frame, outlines: Sequence[Outline]) -> Image:
+    """Draw the exported boxes and polygons on the exported image, above a caption."""
+    image = cv2.cvtColor(cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR), cv2.COLOR_BGR2RGB)
+    scale = min(_TILE_HEIGHT / image.shape[0], _TILE_WIDTH / image.shape[1])
+    height, width = (max(1, round(scale * side)) for side in image.shape[:2])
+    tile = np.zeros((_TILE_HEIGHT + _CAPTION_HEIGHT, _TILE_WIDTH, 3), np.uint8)
+    tile[:height, :width] = cv2.resize(image, (width, height), interpolation=cv2.INTER_AREA)
+    for each in outlines:
+        cv2.rectangle(tile, [round(scale * value) for value in each.xywh], object_colour(each.track), 2)
+        cv2.polylines(tile, [np.rint(scale * part).astype(np.int32) for part in each.polygons], True, (255, 255, 0))
+    caption = f"{split}, model-labelled: {frame.clip.clip[-24:]} {frame.index}"
+    cv2.putText(tile, caption, (3, len(tile) - 5), cv2.FONT_HERSHEY_SIMPLEX, 0.4, (255, 255, 255), 1, cv2.LINE_AA)
+    return tile

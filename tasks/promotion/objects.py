@@ -1,0 +1,168 @@
+"""Object F1: how well a model's boxes match the objects that the teacher has found or that motion verifies.
+
+No model is trusted to be complete. The reference is pooled, as in the evaluation of search engines: it holds the
+teacher's objects, and those of either compared model that travel and lie on change. A model's parts replace a whole
+only where they move apart. Any other box is false if it is a fragment, or far from all objects; otherwise it may be an
+object at rest, and does not count.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import cached_property, reduce
+from itertools import combinations
+from typing import NamedTuple
+
+import numpy as np
+from scipy.sparse.csgraph import connected_components
+
+from model.masks.boxes import Box, Boxes, box_areas, box_iou, intersections, union
+from model.masks.ids import object_extents
+from model.masks.resize import resize_nearest
+from model.masks.shapes import Ids
+from model.video.detection import BoxTrack
+from model.video.tracking.identities import assign
+from tasks.training.detector.motion import Motion
+from tasks.training.detector.tracks import is_alone, moves, near_objects, size_px, tracks_in, travel_px
+
+Track = Mapping[int, Box]
+"""The boxes of an object, by frame."""
+
+MAX_PIXELS = 150_000
+"""The size at which motion is measured."""
+
+_MIN_IOU = 0.3
+_INSIDE = 0.6  # of a box, for it to be a part of another
+_MIN_FRAMES = 3  # of a verified track
+
+# of the size of the larger of two parts
+_MIN_GAP = 0.1
+_MIN_DIVERGENCE = 0.15
+_MAX_DIVERGENCE = 1.0
+_DRIFT = 0.2  # of their travel, because an animal bends and turns on its way
+
+
+class ObjectScores(NamedTuple):
+    """A model's boxes against the reference. Precision is None without a judged box, and recall without an object."""
+
+    f1: float
+    """Without any object, the fraction of the frames without a false box."""
+    precision: float | None
+    recall: float | None
+    per_frame: float
+    """The mean number of the model's boxes."""
+
+
+class ObjectScoring:
+    """Scores models in the frames of ``motion``. All ids are given by frame, for the same frames across a window."""
+
+    def __init__(self, motion: Motion, teacher: Mapping[int, Ids]) -> None:
+        self._motion = motion
+        self._ids = teacher
+
+    def scores(self, *models: Mapping[int, Ids]) -> list[ObjectScores]:
+        """Return the scores of each model, against the reference that they and the teacher make up together."""
+        footage = self._motion.footage
+        found = list(map(self._tracks, models))
+        regions = tracks_in(resize_nearest(each, footage.size) for each in self._ids.values())
+        pool = [BoxTrack(dict(track), 1.0) for tracks in found for track in tracks]
+        is_near = near_objects(regions, pool, footage.size, len(self._ids))
+
+        def is_verified(track: Track) -> bool:
+            travels = len(track) >= _MIN_FRAMES and moves(track, footage.shifts, is_alone=is_alone(track, is_near))
+            return travels and self._motion.changes_within(track)
+
+        verified = [list(filter(is_verified, tracks)) for tracks in found]
+        references = {frame: pooled_objects(self._teacher, verified, frame) for frame in self._motion.frames}
+        return [_scores(tracks, [is_alone(each, is_near) for each in tracks], references) for tracks in found]
+
+    @cached_property
+    def _teacher(self) -> list[Track]:
+        return self._tracks(self._ids)
+
+    def _tracks(self, ids: Mapping[int, Ids]) -> list[Track]:
+        tracks = defaultdict[int, dict[int, Box]](dict)
+        for frame, labels in ids.items():
+            zoom = np.tile(np.divide(self._motion.footage.size, labels.shape)[::-1], 2)
+            for number, extent in object_extents(labels).items():
+                tracks[number][frame] = zoom * (extent.left, extent.top, extent.right, extent.bottom)
+        return list(tracks.values())
+
+
+def pooled_objects(teacher: Sequence[Track], verified: Sequence[Sequence[Track]], frame: int) -> Boxes:
+    """Return the reference of a frame, given the verified tracks of each model."""
+    wholes = _boxes(teacher, frame)
+    candidates = _boxes([track for tracks in verified for track in tracks], frame)
+    for box in candidates[np.argsort(-box_areas(candidates), kind="stable")]:
+        smaller_areas = np.minimum(box_areas(wholes), box_areas(box[None]))
+        is_new = (intersections(box[None], wholes) <= _INSIDE * smaller_areas).all()
+        if is_new and (box_iou(box[None], wholes) < _MIN_IOU).all():
+            wholes = np.vstack([wholes, box])
+    present = [[track for track in tracks if frame in track] for tracks in verified]
+    holders = [_holders(_boxes(tracks, frame), wholes) for tracks in present]
+    objects = [np.zeros((0, 4))]
+    for number, whole in enumerate(wholes):
+        parts = (
+            [tracks[n] for n in np.flatnonzero(own == number)] for tracks, own in zip(present, holders, strict=True)
+        )
+        finest = max((_distinct(each, frame) for each in parts), key=len, default=whole[None])
+        objects.append(finest if len(finest) > 1 else whole[None])
+    return np.vstack(objects)
+
+
+def _holders(boxes: Boxes, wholes: Boxes) -> np.ndarray:
+    """Return for each box the whole that it lies within and fits best, or -1."""
+    is_inside = intersections(boxes, wholes) > _INSIDE * box_areas(boxes)[:, None]
+    return np.pad(is_inside * box_iou(boxes, wholes), ((0, 0), (1, 0))).argmax(1) - 1
+
+
+def _distinct(parts: Sequence[Track], frame: int) -> Boxes:
+    """Return the boxes of some tracks in a frame, after joining those that move as one."""
+    boxes = _boxes(parts, frame)
+    if len(parts) < 2:
+        return boxes
+    links = np.zeros((len(parts), len(parts)), bool)
+    for first, second in combinations(range(len(parts)), 2):
+        links[first, second] = _move_as_one(parts[first], parts[second])
+    count, groups = connected_components(links, directed=False)
+    return np.array([reduce(union, boxes[groups == number]) for number in range(count)])
+
+
+def _move_as_one(first: Track, second: Track) -> bool:
+    """Return whether two tracks nearly always touch, and keep their places beside each other."""
+    frames = sorted(first.keys() & second.keys())
+    own, other = (np.array([each[frame] for frame in frames]) for each in (first, second))
+    gaps_px = (np.maximum(own[:, :2], other[:, :2]) - np.minimum(own[:, 2:], other[:, 2:])).max(1)
+    size = max(size_px(first), size_px(second))
+    if np.count_nonzero(gaps_px > _MIN_GAP * size + 1) >= _MIN_FRAMES:
+        return False
+    offsets = dict(zip(frames, own - other, strict=True))
+    return travel_px(offsets) <= min(_MIN_DIVERGENCE * size + _DRIFT * travel_px(first), _MAX_DIVERGENCE * size)
+
+
+def _scores(tracks: Sequence[Track], are_alone: Sequence[bool], references: Mapping[int, Boxes]) -> ObjectScores:
+    num_true = num_boxes = 0
+    nums_false = []
+    for frame, objects in references.items():
+        boxes = _boxes(tracks, frame)
+        iou = box_iou(boxes, objects)
+        matches = assign(iou * (iou >= _MIN_IOU))
+        is_false = np.array([alone for track, alone in zip(tracks, are_alone, strict=True) if frame in track], bool)
+        is_false |= _holders(boxes, objects) >= 0
+        is_false[list(matches)] = False
+        num_true += len(matches)
+        num_boxes += len(boxes)
+        nums_false.append(int(is_false.sum()))
+    num_objects = sum(map(len, references.values()))
+    num_judged = num_true + sum(nums_false)
+    return ObjectScores(
+        f1=2 * num_true / (num_objects + num_judged) if num_objects else nums_false.count(0) / len(references),
+        precision=num_true / num_judged if num_judged else None,
+        recall=num_true / num_objects if num_objects else None,
+        per_frame=num_boxes / len(references),
+    )
+
+
+def _boxes(tracks: Sequence[Track], frame: int) -> Boxes:
+    return np.array([track[frame] for track in tracks if frame in track], float).reshape(-1, 4)

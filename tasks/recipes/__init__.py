@@ -1,1 +1,0 @@
-"""Training code of the checkpoints in ``tasks/weights/bundled``; ``python -m pipelines.recipes`` runs it."""

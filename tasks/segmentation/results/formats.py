@@ -1,0 +1,301 @@
+"""Exports a clip's objects for other tools, as files next to ``masks/``.
+
+==========  ==============  =====================================================================================
+``coco``    coco.json       COCO images and run-length encoded masks, for pycocotools and annotation tools
+``ytvis``   ytvis.json      YouTube-VIS: one track per object, with one mask per frame
+``mot``     mot.txt         a tracker's result in MOTChallenge text, for TrackEval and motmetrics; no ground truth
+``csv``     objects.csv     time, box, centroid, area, confidence and name of each object in each frame
+``cutout``  cutout.mov      the objects on transparency: ProRes 4444 with alpha, for video editors
+``green``   green.mp4       the objects on a green screen, for any player or editor
+``rgba``    rgba/NNNNN.png  the objects on transparency, one image per frame, for compositing
+==========  ==============  =====================================================================================
+
+The last three have soft edges (``model/matting.py``). A photo also gets ``NAME-cutout.png`` or ``NAME-green.png``.
+Both videos keep the audio and timecode of the footage. Both JSON files refer to the frames of a folder by their file
+names (``holiday/IMG_0012.jpg``), and to those of a video by index, as YouTube-VIS does (``holiday/00012.jpg``).
+
+Exports need only the footage and ``objects/``, so a format can be added to a finished clip without segmenting again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import cv2
+import numpy as np
+
+from model.masks.regions import Region, regions_in
+from model.masks.run_length import coco_run_lengths
+from model.masks.shapes import Ids, Image
+from model.matting import VideoMatting, over_colour
+from model.threads import prefetched
+from model.video.predictor import FramePrediction
+from tasks.base.errors import InputError
+from tasks.footage.files import base_name
+from tasks.footage.frames import DecodeOptions, Frame, iterate_frames
+from tasks.footage.search import FootageItem
+from tasks.footage.times import capture_clock
+from tasks.footage.transparency import SourceAlpha
+from tasks.prediction.clips import FRAMES_AHEAD
+from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
+from tasks.segmentation.results.tables import CsvWriter, MotWriter
+from tasks.segmentation.results.videos import open_video
+from tasks.segmentation.results.write import ClipSummary
+from tasks.visualisation.video import Codec, VideoWriter
+
+IMAGE_FORMATS = ("cutout", "green", "rgba")
+"""Formats that can be restricted to selected objects. The others always contain all objects."""
+
+MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *IMAGE_FORMATS)
+
+
+_CATEGORY = {"id": 1, "name": "foreground", "supercategory": "object"}
+_VIDEOS: dict[str, tuple[str, Codec]] = {"green": ("green.mp4", "h264"), "cutout": ("cutout.mov", "prores")}
+_TABLES: dict[str, tuple[str, type[MotWriter | CsvWriter]]] = {
+    "mot": ("mot.txt", MotWriter),
+    "csv": ("objects.csv", CsvWriter),
+}
+_GREEN = (0, 177, 64)  # chroma key green
+_NO_IMAGE = np.zeros((0, 0, 3), np.uint8)
+
+
+def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
+    """Raise InputError for an unknown format, and for chosen objects that no format shows."""
+    unknown = [name for name in formats if name not in MASK_FORMATS]
+    if unknown:
+        raise InputError(f"format {', '.join(unknown)}: expected {', '.join(MASK_FORMATS)}")
+    if chosen and not set(formats) & set(IMAGE_FORMATS):
+        names = ", ".join(map(str, chosen))
+        raise InputError(f"object {names} is chosen, but no format shows it: add cutout, green or rgba")
+
+
+def missing_formats(
+    present: Mapping[str, tuple[int, ...]], formats: Sequence[str], chosen: Sequence[int]
+) -> dict[str, tuple[int, ...]]:
+    """Return the formats that are not ``present``, each with the ids of the objects to show; empty means all."""
+    objects = tuple(sorted(set(chosen)))
+    wanted = {name: objects if name in IMAGE_FORMATS else () for name in formats if name != "png"}
+    return {name: shown for name, shown in wanted.items() if present.get(name) != shown}
+
+
+def add_formats(
+    item: FootageItem,
+    folder: Path,
+    decode: DecodeOptions,
+    summary: ClipSummary,
+    missing: dict[str, tuple[int, ...]],
+    on_frame: Callable[[int], None] = lambda done: None,
+) -> ClipSummary:
+    """Write the ``missing`` formats (see ``missing_formats``) into a clip's folder and return the updated summary.
+
+    ``on_frame`` is called with the number of frames written so far.
+    """
+    if not missing:
+        return summary
+    with ExitStack() as stack:
+        writer = FormatWriter(item, folder, decode, missing, stack)
+        for frame in stack.enter_context(prefetched(iterate_frames(item, decode), FRAMES_AHEAD)):
+            writer.write(frame)
+            on_frame(frame.index + 1)
+    return writer.finish(summary)
+
+
+class FormatWriter:
+    """Writes formats without decoding the footage itself.
+
+    Cut-outs are written while the frames pass, and ``stack`` closes them. Tables need the final confidence of each
+    object, so ``finish`` writes them from the stored label maps and the timestamps of the frames.
+    """
+
+    def __init__(
+        self,
+        item: FootageItem,
+        folder: Path,
+        decode: DecodeOptions,
+        formats: dict[str, tuple[int, ...]],
+        stack: ExitStack,
+    ) -> None:
+        self._item = item
+        self._folder = folder
+        self._formats = formats
+        self._tables = [name for name in formats if name not in IMAGE_FORMATS]
+        self._frames = list[Frame]()
+        self._decode = decode
+        alpha = stack.enter_context(closing(SourceAlpha(item, decode)))
+        shown = (chosen for name, chosen in formats.items() if name in IMAGE_FORMATS)
+        self._cut_outs = {chosen: _CutOutWriter(chosen, alpha) for chosen in shown}
+        for name, chosen in formats.items():
+            if name == "rgba":
+                (folder / name).mkdir(exist_ok=True)
+                self._cut_outs[chosen].outputs.append(partial(_write_picture, folder / name))
+            elif name in _VIDEOS:
+                file_name, codec = _VIDEOS[name]
+                video = open_video(folder / file_name, item, decode, codec, keep_timecode=True)
+                self._cut_outs[chosen].outputs.append(partial(_write_video, stack.enter_context(video), name))
+                if item.kind == "image":
+                    self._cut_outs[chosen].outputs.append(
+                        partial(_write_photo, folder / f"{item.clip}-{name}.png", name)
+                    )
+
+    def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
+        """Write the frames while yielding them unchanged."""
+        for frame, prediction in frames:
+            self.write(frame, prediction.ids)
+            yield frame, prediction
+
+    def write(self, frame: Frame, ids: Ids | None = None) -> None:
+        """Add the next frame. Its label map is read from the folder if it is needed and not given."""
+        for cut_out in self._cut_outs.values():
+            cut_out.write(frame, self._stored_ids(frame) if ids is None else ids)
+        if self._tables:
+            self._frames.append(replace(frame, image=_NO_IMAGE, jpeg=None, annotation=None))
+
+    def finish(self, summary: ClipSummary, on_frame: Callable[[int], None] = lambda done: None) -> ClipSummary:
+        """Write the tables, and return the summary with all formats. ``on_frame`` receives the frames done so far."""
+        objects = {each.id: each for each in summary.objects}
+        needs_clock = "csv" in self._tables and summary.assumed_frame_rate is None
+        clock = capture_clock(self._item, self._decode.limits()) if needs_clock else None
+        with ExitStack() as stack:
+            documents = [
+                _JsonWriter(self._folder / f"{name}.json", self._item, name)
+                for name in self._tables
+                if name not in _TABLES
+            ]
+            writers: list[_JsonWriter | MotWriter | CsvWriter] = [*documents]
+            for file_name, table in (_TABLES[name] for name in self._tables if name in _TABLES):
+                file = stack.enter_context((self._folder / file_name).open("w", encoding="utf-8", newline=""))
+                writers.append(table(file, objects))
+            for frame in self._frames:
+                ids = self._stored_ids(frame)
+                for writer in writers:
+                    writer.write(replace(frame, time_seconds=clock(frame)) if clock else frame, ids)
+                on_frame(frame.index + 1)
+        for document in documents:
+            document.finish(objects)
+        return replace(summary, formats={**summary.formats, **self._formats})
+
+    def _stored_ids(self, frame: Frame) -> Ids:
+        return read_ids(self._folder / OBJECT_FOLDER / f"{frame.index:05d}.png")
+
+
+class _CutOutWriter:
+    """Mattes the chosen objects once per frame, and passes the RGBA image to each of ``outputs``."""
+
+    def __init__(self, chosen: Collection[int], alpha: SourceAlpha) -> None:
+        self._alpha = alpha
+        self.outputs: list[Callable[[Frame, Image], None]] = []
+        self._chosen = list(chosen)
+        self._matting = VideoMatting()
+
+    def write(self, frame: Frame, ids: Ids) -> None:
+        rgba = self._matting.cut_out(frame.image, np.isin(ids, self._chosen) if self._chosen else ids > 0)
+        rgba = self._alpha.restore(frame, rgba)
+        for output in self.outputs:
+            output(frame, rgba)
+
+
+def _write_video(video: VideoWriter, name: str, frame: Frame, rgba: Image) -> None:
+    """Append the objects on a transparent or green background."""
+    video.write(over_colour(rgba, _GREEN) if name == "green" else rgba, frame.time_seconds)
+
+
+def _write_picture(folder: Path, frame: Frame, rgba: Image) -> None:
+    _write_png(folder / f"{frame.index:05d}.png", rgba)
+
+
+def _write_photo(path: Path, name: str, frame: Frame, rgba: Image) -> None:
+    """Write the objects of a single image on a transparent or green background."""
+    _write_png(path, cv2.cvtColor(over_colour(rgba, _GREEN), cv2.COLOR_RGB2RGBA) if name == "green" else rgba)
+
+
+def _write_png(path: Path, rgba: Image) -> None:
+    """Write a PNG file with straight (not premultiplied) alpha."""
+    picture = cv2.copyTo(cv2.cvtColor(rgba, cv2.COLOR_RGBA2BGRA), rgba[..., 3].copy())  # zeroed pixels compress well
+    encoded = cv2.imencode(".png", picture, [cv2.IMWRITE_PNG_COMPRESSION, 1])[1]
+    path.write_bytes(encoded.tobytes())
+
+
+class _JsonWriter:
+    """Run-length encoded masks of all objects in one JSON document."""
+
+    def __init__(self, path: Path, item: FootageItem, name: str) -> None:
+        self._path = path
+        self._item = item
+        self._name = name
+        self._size = {"height": 0, "width": 0}
+        self._names: list[str] = []
+        self._masks: list[tuple[int, int, dict[str, Any]]] = []  # frame index, object id, mask
+
+    def write(self, frame: Frame, ids: Ids) -> None:
+        self._size = {"height": ids.shape[0], "width": ids.shape[1]}
+        for number, region in regions_in(ids).items():
+            self._masks.append((len(self._names), number, _describe(region, ids.shape)))
+        self._names.append(_file_name(self._item, frame))
+
+    def finish(self, objects: Mapping[int, FoundObject]) -> None:
+        """Write the document, one annotation at a time: a YouTube-VIS track has entries for all frames of the clip."""
+        info = {"description": f"Objects that gwm segmented in {self._item.clip}", "version": "1.0"}
+        head: dict[str, Any] = {"info": info, "licenses": []}
+        if self._name == "coco":
+            head["images"] = [{"id": n, "file_name": name, **self._size} for n, name in enumerate(self._names, 1)]
+        else:
+            head["videos"] = [{"id": 1, "length": len(self._names), "file_names": self._names, **self._size}]
+        with self._path.open("w") as file:
+            file.write(_compact(head).removesuffix("}") + ',"annotations":[')
+            for place, annotation in enumerate(self._coco(objects) if self._name == "coco" else self._ytvis(objects)):
+                file.write(("," if place else "") + _compact(annotation))
+            file.write(f'],"categories":{_compact([_CATEGORY])}}}')
+
+    def _coco(self, objects: Mapping[int, FoundObject]) -> Iterator[dict[str, Any]]:
+        for place, (frame, number, mask) in enumerate(self._masks, 1):
+            yield {
+                "id": place,
+                "image_id": frame + 1,
+                "category_id": 1,
+                "iscrowd": 0,
+                "track_id": number,
+                "attributes": {"track_id": number},  # where Datumaro, and therefore CVAT, looks for it
+                **_metadata(objects[number]),
+                **mask,
+            }
+
+    def _ytvis(self, objects: Mapping[int, FoundObject]) -> Iterator[dict[str, Any]]:
+        tracks: dict[int, dict[int, dict[str, Any]]] = {number: {} for number in objects}
+        for frame, number, mask in self._masks:
+            tracks[number][frame] = mask
+        for number, masks in tracks.items():
+            track: dict[str, Any] = {**self._size, "id": number, "video_id": 1, "category_id": 1, "iscrowd": 0}
+            track |= _metadata(objects[number])
+            for plural, single in (("segmentations", "segmentation"), ("bboxes", "bbox"), ("areas", "area")):
+                track[plural] = [None] * len(self._names)
+                for frame, mask in masks.items():
+                    track[plural][frame] = mask[single]
+            yield track
+
+
+def _compact(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))
+
+
+def _metadata(found: FoundObject) -> dict[str, float | str]:
+    """Return the score and name of an object, if it has them."""
+    facts = {"score": found.confidence, "name": found.name}
+    return {key: value for key, value in facts.items() if value is not None}
+
+
+def _file_name(item: FootageItem, frame: Frame) -> str:
+    if item.kind == "video":
+        return f"{item.clip}/{frame.index:05d}.jpg"
+    return f"{base_name(item.uri)}/{frame.source_name}" if item.kind == "frames" else frame.source_name
+
+
+def _describe(region: Region, size: tuple[int, ...]) -> dict[str, Any]:
+    """Return the fields of a COCO annotation that describe the mask."""
+    segmentation = {"size": size, "counts": coco_run_lengths(region, size)}
+    return {"segmentation": segmentation, "bbox": region.xywh, "area": region.area}

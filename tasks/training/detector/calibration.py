@@ -1,0 +1,99 @@
+"""Chooses what a detector stores besides its weights: its resolution, its threshold, and where it may be used."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from jaxtyping import Float
+from scipy.special import stdtrit
+
+from model.masks.ids import object_extents
+from model.video.detection import BoxTrack
+from tasks.dataset.windows import Window
+from tasks.training.detector.labels import Teachers, teacher_ids
+from tasks.training.detector.tracks import Kind
+
+_MIN_PIXELS = 40_000
+_MAX_PIXELS = 300_000  # the network then takes about as long as decoding, tracking and writing
+_SMALL_PX = 32.0  # the teacher misses what is far smaller than its small objects, so these get ample room
+_TINY_PX = 10.0  # frames are enlarged only for objects below this
+_MAX_ENLARGEMENT = 1.5
+
+_THRESHOLDS = np.arange(0.25, 0.61, 0.025)
+_TOLERANCE = 0.01  # of F1
+
+_MIN_NEW_CAMERAS = 5  # with objects
+_CONFIDENCE = 0.95
+
+
+class Resolution(NamedTuple):
+    """How finely a detector sees its footage."""
+
+    max_pixels: int
+    small_px: float
+    """The size of the teacher's small objects at that resolution."""
+
+
+class WindowScores(NamedTuple):
+    """The F1 of a detector and of its teacher in one window, against the objects that either has found."""
+
+    detector: Float[np.ndarray, " thresholds"]
+    teacher: float
+    has_objects: bool
+
+
+def choose_resolution(windows: Sequence[Window], teachers: Teachers, max_pixels: int | None) -> Resolution | None:
+    """Follow the lower quartile of the sizes of the teacher's objects; None if it has found none."""
+    sizes = [
+        (extent.area / ids.size) ** 0.5
+        for window in windows
+        for ids in teacher_ids(window, teachers.key_for(window))[::8]
+        for extent in object_extents(ids).values()
+    ]
+    if not sizes:
+        return None
+    small = float(np.quantile(sizes, 0.25))
+    if max_pixels is None:
+        native = float(np.median([window.clip.height * window.clip.width for window in windows]))
+        enlargement = np.clip(_TINY_PX / (small * native**0.5), 1, _MAX_ENLARGEMENT)
+        max_pixels = round(min(max((_SMALL_PX / small) ** 2, _MIN_PIXELS), enlargement**2 * native, _MAX_PIXELS))
+    return Resolution(max_pixels, small * max_pixels**0.5)
+
+
+def window_scores(
+    judged: Sequence[tuple[BoxTrack, Kind]], teacher: Sequence[Collection[int]], frames: range
+) -> WindowScores:
+    """Score the tracks of a detector in some frames of a window. ``teacher`` has the frames of each of its tracks.
+
+    The teacher's objects and the verified ones count as true, clutter as false, and undecided tracks not at all.
+    A window without an object has 1 only while no clutter passes.
+    """
+    counts = {kind: np.zeros(len(_THRESHOLDS)) for kind in ("known", "object", "unknown", "clutter")}
+    for track, kind in judged:
+        counts[kind] += sum(frame in frames for frame in track.boxes) * (track.score > _THRESHOLDS)
+    num_known = sum(frame in frames for track in teacher for frame in track)
+    num_objects = num_known + counts["object"][0]
+    true = np.minimum(counts["known"], num_known) + counts["object"]
+    return WindowScores(
+        detector=(2 * true + 1e-3) / (true + counts["clutter"] + num_objects + 1e-3),
+        teacher=(2 * num_known + 1e-3) / (num_known + num_objects + 1e-3),
+        has_objects=bool(num_objects),
+    )
+
+
+def choose_threshold(scores: Sequence[WindowScores]) -> float:
+    """Return the middle one of the thresholds with about the best mean F1."""
+    means = np.mean([each.detector for each in scores], 0)
+    good = _THRESHOLDS[means >= means.max() - _TOLERANCE]
+    return float(good[(len(good) - 1) // 2])
+
+
+def matches_teacher(scores: Sequence[WindowScores], threshold: float) -> bool:
+    """Return whether a one-sided t-test over several recordings shows a detector to be no worse than its teacher."""
+    if sum(each.has_objects for each in scores) < _MIN_NEW_CAMERAS:
+        return False
+    gains = np.array([np.interp(threshold, _THRESHOLDS, each.detector) - each.teacher for each in scores])
+    radius = stdtrit(len(gains) - 1, _CONFIDENCE) * gains.std(ddof=1) / len(gains) ** 0.5
+    return bool(gains.mean() - radius > -_TOLERANCE)
