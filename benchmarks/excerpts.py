@@ -23,7 +23,7 @@ from benchmarks.footage import require
 from benchmarks.keyframes import cpu_seconds
 from benchmarks.watch_footage import DATA, back_and_forth, concatenate, read, write
 from tasks.base.options import RecipeRequest
-from tasks.decoding.spans import Span
+from tasks.decoding.resampling import Span
 from tasks.ingest.ingest import prepare_ingest
 from tasks.ingest.recipes import make_recipe
 from tasks.ingest.worker import IngestJob, IngestWorker

@@ -28,7 +28,7 @@ PEER = "one stage after the other (peer)"
 NUM_FRAMES = 48
 SIZE = (480, 854)
 WIDTH_OF_NETWORK = 16
-STAGES = ("tasks.prediction.clips", "model.video.cues.segments", "tasks.segmentation.results.write")
+STAGES = ("tasks.prediction.clips", "model.video.trained_method", "tasks.segmentation.results.write")
 
 
 def write_footage(folder: Path) -> None:

@@ -22,9 +22,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gwm.clashes import require_own_packages
 from gwm.clip import Clip, ClipObject
-from gwm.entry import entry_point
+from gwm.entry import entry_point, require_own_packages
 from gwm.masks import Masks
 from gwm.predictor import Predictor, describe
 from gwm.stream import Prediction, Stream

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import sys
 
-from gwm.clashes import PackageClashError, overwritten, require_own_packages
-from gwm.entry import UnsupportedSystemError, require_supported_system
+from gwm.entry import (
+    PackageClashError,
+    UnsupportedSystemError,
+    overwritten,
+    require_own_packages,
+    require_supported_system,
+)
 
 
 def main() -> None:

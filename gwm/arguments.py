@@ -13,7 +13,7 @@ import numpy as np
 
 from tasks.base.credentials import conceal, map_strings
 from tasks.base.errors import InputError
-from tasks.base.object_options import check_max_pixels
+from tasks.base.options import check_max_pixels
 from tasks.base.text import plural
 
 MODEL = "realtime, models:/NAME@alias, runs:/ID or a folder"

@@ -128,7 +128,7 @@ class Predictor:
             InputError: If an argument or a frame is invalid.
         """
         from gwm import arguments as check
-        from tasks.base.object_options import ObjectOptions
+        from tasks.base.options import ObjectOptions
         from tasks.footage.arrays import MemoryFootage
         from tasks.prediction.clips import memory_clip
 
@@ -149,7 +149,7 @@ class Predictor:
             InputError: If an argument is invalid, or the predictor needs later frames.
         """
         from gwm import arguments as check
-        from tasks.base.object_options import ObjectOptions
+        from tasks.base.options import ObjectOptions
         from tasks.prediction.live import LiveSegmenter
 
         check.require(fps is not None, "fps", fps, "the camera's frames per second")

@@ -9,10 +9,9 @@ from typing import Any
 
 from gwm import arguments as check
 from gwm.temporary import TemporaryFolder
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.footage.arrays import MemoryFootage, check_frame_rate
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import location
+from tasks.storage.location import location, prove_writable
 
 
 @dataclass(frozen=True, kw_only=True)

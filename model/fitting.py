@@ -11,8 +11,8 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.optim.adamw import adamw
 
-from model.losses.soft_iou import soft_iou
 from model.refinement import asymmetric_loss
+from model.segments import soft_iou
 
 
 def fit(

@@ -19,3 +19,12 @@ def segment_averages(values: Float[Tensor, "b c h w"], masks: Float[Tensor, "b k
 def blend(values: Float[Tensor, "b k c"], masks: Float[Tensor, "b k h w"]) -> Float[Tensor, "b c h w"]:
     """Give each pixel the values of its segments, weighted by their masks."""
     return torch.einsum("bkc,bkhw->bchw", values, masks)
+
+
+# Intersection over union of soft masks, for training.
+
+
+def soft_iou(found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, " b"]:
+    """Return the IoU of each pair of masks, smoothed by one pixel so that two empty masks score 1."""
+    overlap = (found * target).sum((1, 2))
+    return (overlap + 1) / (found.sum((1, 2)) + target.sum((1, 2)) - overlap + 1)

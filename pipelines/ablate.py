@@ -32,8 +32,7 @@ from tasks.evaluation.ablation import (
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
 from tasks.evaluation.files import require_writable
 from tasks.experiment.config import ExperimentConfig, load_experiment
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location, location, prove_writable
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
 

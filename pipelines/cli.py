@@ -28,7 +28,7 @@ from pipelines.commands import (
     watch,
     weights,
 )
-from pipelines.commands.json_output import printing_json, with_json_value
+from pipelines.commands.options import printing_json, with_json_value
 from tasks.base.credentials import conceal_argument, map_strings, redacted_errors, reveal
 from tasks.base.errors import printable
 

@@ -21,7 +21,7 @@ from tasks.base.settings import Settings
 from tasks.compute.allocation import num_cpus
 from tasks.compute.devices import select_device
 from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
-from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark
 from tasks.evaluation.evaluate import evaluate, log_evaluation
 from tasks.evaluation.files import require_writable, work_folder, write_scores

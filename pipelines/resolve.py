@@ -27,9 +27,15 @@ from tasks.registry.registry import absolute_reference, find_damage, resolve_mod
 from tasks.registry.versions import find_version, is_no_model
 from tasks.storage.location import location
 from tasks.training.data.teachers import TEACHERS
-from tasks.training.driver.continuation import can_fine_tune, hold_out, inherited_overrides, stored_gap_overrides
+from tasks.training.driver.continuation import (
+    can_fine_tune,
+    cpu_batch_size,
+    hold_out,
+    inherited_overrides,
+    legacy_size_overrides,
+    stored_gap_overrides,
+)
 from tasks.training.driver.run import TrainingRun, generated_id, pin_datasets
-from tasks.training.driver.scaling import cpu_batch_size, legacy_size_overrides
 from tasks.training.driver.train import with_weight_hashes
 from tasks.training.plans import plan_training
 from tasks.training.state.interrupted import Pins, interrupted_pins, recorded_pins, unfinished_steps

@@ -15,7 +15,7 @@ from pipelines.runtime.parameters import CrfName, Natural, Seconds, Share, one_o
 from pipelines.runtime.progress import Progress, publish_table
 from pipelines.runtime.retries import retried
 from tasks.base.errors import InputError
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.footage.discovery import discover
 from tasks.footage.frames import DecodeOptions
 from tasks.prediction.spec import PredictorSpec

@@ -31,8 +31,7 @@ from tasks.experiment.config import load_experiment
 from tasks.experiment.presets import Override
 from tasks.registry.code_version import code_version
 from tasks.registry.model_files import load_things_model, publish_copy
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import location
+from tasks.storage.location import location, prove_writable
 from tasks.training.driver.train import TrainingResult, train
 from tasks.weights.bundled import (
     CLICK_NETWORK,

@@ -22,15 +22,14 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.clustering import k_means
-from model.losses.soft_iou import soft_iou
 from model.masks.roi import scaled_roi
 from model.methods.things import Things
+from model.segments import soft_iou
 from recipes.data import pseudo_labelled_clips
 from recipes.small_networks import save_network, train_network
 from tasks.base.errors import InputError
 from tasks.registry.model_files import load_things_model
-from tasks.review.local_edits.click_network import CLICK_INPUT_SIZE, build_network, click_input, network_inputs
-from tasks.review.local_edits.clicks import roi_features
+from tasks.review.local_edits.clicks import CLICK_INPUT_SIZE, build_network, click_input, network_inputs, roi_features
 
 _FRAMES_PER_CLIP = 3
 _CLUSTERINGS_PER_FRAME = 6

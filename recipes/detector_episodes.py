@@ -9,8 +9,7 @@ import numpy as np
 from jaxtyping import Bool, Float, UInt8
 
 from model.losses.instances import NUM_TARGETS, cell_ids, instance_loss, instance_targets
-from model.networks.detector_network import DetectorNetwork, instances_in
-from model.networks.foreground_network import CELL_PX, Foreground
+from model.networks.foreground_network import CELL_PX, DetectorNetwork, Foreground, instances_in
 from model.types import LossTerms
 from model.video.background import estimate_background
 from model.video.plate import RunningPlate

@@ -15,7 +15,7 @@ import numpy as np
 import torch
 from torch.utils.data import DataLoader, Dataset
 
-from model.networks.detector_network import DetectorNetwork
+from model.networks.foreground_network import DetectorNetwork
 from recipes.cameras.material import Material
 from recipes.cameras.recording import Recording, Replay
 from recipes.cameras.scene import CameraScene, Population

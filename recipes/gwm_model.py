@@ -26,7 +26,6 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.fitting import mask_loss, seeded
-from model.losses.soft_iou import soft_iou
 from model.masks.regions import components
 from model.masks.resize import downscale
 from model.masks.shapes import Image, Mask
@@ -36,6 +35,7 @@ from model.methods.base import Method, MethodConfig
 from model.methods.gwm_cue import GwmCueConfig
 from model.networks.dino_segmenter import PATCH_PX, DinoSegmenter, mask_size, patch_grid
 from model.precision import computes_bfloat16
+from model.segments import soft_iou
 from model.video.cues.trained import rois_around
 from model.video.predictor import FRAME_RATE, VideoPredictor
 from model.video.refinement import LearnedRefinement

@@ -18,8 +18,8 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.fitting import seeded
-from model.losses.soft_iou import soft_iou
 from model.networks.mask_refiner import MaskRefiner
+from model.segments import soft_iou
 from recipes.close_ups import SIDE_PX, CloseUp, distort, render_close_up, smooth_noise
 from recipes.data import read_photos
 from recipes.small_networks import save_network, train_network

@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 
 import gwm
-from gwm.clashes import overwritten, require_own_packages
+from gwm.entry import overwritten, require_own_packages
 from pipelines.runtime import servers
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.password import password_file

@@ -22,9 +22,8 @@ from tasks.base.errors import StorageError
 from tasks.base.settings import Settings
 from tasks.decoding import server as server_module
 from tasks.decoding.channel import Channel, SharedBlock
-from tasks.storage.checks import require_atomic_create
 from tasks.storage.filesystems import fsspec_view
-from tasks.storage.location import location
+from tasks.storage.location import location, require_atomic_create
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 

@@ -16,7 +16,7 @@ PREDICTOR = (
     "tasks/decoding",
     "tasks/experiment/config.py",
     "tasks/footage",
-    "tasks/base/object_options.py",
+    "tasks/base/options.py",
     "tasks/prediction",
     "tasks/segmentation",
     "tasks/registry/model_files.py",

@@ -9,7 +9,7 @@ import torch
 from jaxtyping import Float, Num
 from torch import Tensor, nn
 
-from model.networks.detector_network import DetectorNetwork, Objects, instances_in
+from model.networks.foreground_network import DetectorNetwork, Objects, instances_in
 
 # The planes of ``RunningPlate.features`` that a frame and a plate determine: the frame's colours, the plate's
 # brightness, their signed differences, and the largest of those. The constants are the ones used there.

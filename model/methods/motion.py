@@ -19,9 +19,9 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.foreground.saliency import global_motion
 from model.images import resize_flow, similar_size
-from model.losses.soft_iou import soft_iou
 from model.methods.base import Method, MethodConfig, PredictorKind
 from model.networks.unet import BlockUNet
+from model.segments import soft_iou
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 NUM_CHANNELS = 8

@@ -20,7 +20,7 @@ from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
 from model.methods.base import FetchBackbone, Method, MethodConfig, PredictorKind
-from model.networks.patch_features import PatchFeatures
+from model.networks.frozen_vit import PatchFeatures
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 if TYPE_CHECKING:

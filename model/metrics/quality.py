@@ -16,10 +16,63 @@ import numpy as np
 import torch
 from jaxtyping import Bool, Float
 from torch import Tensor
+from torch.nn import functional as F
 
+from model.images import similar_size
 from model.masks.shapes import Image
-from model.metrics.coherence import feature_coherence
-from model.metrics.fit import edge_contrast
+from model.masks.soft import WHOLE_FRAME, crop_mask
+
+# Edge contrast, a label-free score of a mask: any object has edges, whether it moves or not.
+
+_EDGE_SIZE = (256, 448)
+_HALF_CONTRAST = 60.0  # the Sobel response that scores 0.5: a step of 15 levels in 8-bit CIELAB
+
+
+def edge_contrast(mask: Bool[Tensor, "h w"], image: Image) -> float:
+    """Return the mean colour gradient across the mask's boundary, saturated to 0..1."""
+    size = similar_size(image.shape[0], image.shape[1], _EDGE_SIZE)
+    lab = cv2.cvtColor(cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2Lab)
+    gradient, normal = (
+        np.stack([cv2.Sobel(each, cv2.CV_32F, *order) for order in ((1, 0), (0, 1))])
+        for each in (lab, crop_mask(mask.float(), WHOLE_FRAME, size).numpy())
+    )
+    length = np.linalg.norm(normal, axis=0).round(3)  # resizing leaves rounding errors inside a mask
+    across = np.linalg.norm((gradient * normal[..., None]).sum(0), axis=2) / length.clip(1e-3)
+    return float((length * across / (across + _HALF_CONTRAST)).sum() / max(length.sum(), 1e-3))
+
+
+# Feature coherence, a label-free score of a mask: patches that look alike should be on the same side of it.
+#
+# A mask loses by a part of an object that it leaves out, and by water, smoke or shadow that it takes in. Optical flow
+# and a teacher's masks have these errors themselves, so scores that rest on them prefer the teacher to a better model.
+# Patches do not resolve boundaries, so a mask that is a few pixels too wide loses nothing.
+
+_TEMPERATURE = 0.1  # of the softmax over cosine similarities
+
+
+def feature_coherence(
+    mask: Bool[Tensor, "h w"],
+    features: Float[Tensor, "c rows columns"],
+    roi: Float[Tensor, " 4"],
+) -> float:
+    """Return the soft IoU of a mask with its leave-one-out prediction from similar patches, 0..1.
+
+    Args:
+        mask: the mask of a whole frame.
+        features: patch features of the region of interest.
+        roi: its left, top, right and bottom, as fractions of the frame.
+    """
+    unit = F.normalize(features.float().flatten(1), dim=0).cpu()
+    patches = crop_mask(mask.float(), roi, features.shape[1:]).flatten()
+    predicted = (unit.T @ unit / _TEMPERATURE).fill_diagonal_(-float("inf")).softmax(1) @ patches
+    return _iou(patches, predicted)
+
+
+def _iou(first: Tensor, second: Tensor) -> float:
+    return float(first.minimum(second).sum()) / max(float(first.maximum(second).sum()), 1e-6)
+
+
+# Mask quality: the label-free score by which the promotion gate ranks models.
 
 Masks = Bool[np.ndarray, "t h w"]
 

@@ -25,7 +25,7 @@ from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
 from model.images import similar_size
-from model.networks.patch_features import PatchFeatures
+from model.networks.frozen_vit import PatchFeatures
 from model.precision import computes_bfloat16
 from model.types import Segmentation
 

@@ -12,8 +12,13 @@ from jaxtyping import Bool, Float
 
 from model.masks.resize import resize_fast, resize_linear
 from model.masks.shapes import Image
-from model.networks.detector_network import NUM_CELL_PLANES, DetectorNetwork
-from model.networks.foreground_network import CELL_PX, SIZE_MULTIPLE, ForegroundNetwork
+from model.networks.foreground_network import (
+    CELL_PX,
+    NUM_CELL_PLANES,
+    SIZE_MULTIPLE,
+    DetectorNetwork,
+    ForegroundNetwork,
+)
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, relative
 from model.video.follower import CameraFollower

@@ -14,8 +14,7 @@ from model.masks.boxes import Box, Boxes, box_areas, box_iou, intersections
 from model.masks.regions import Region
 from model.masks.shapes import Ids, Image
 from model.methods.detector_network import FrameDetector
-from model.networks.detector_network import instances_in
-from model.networks.foreground_network import CELL_PX
+from model.networks.foreground_network import CELL_PX, instances_in
 from model.video.tracking.detection import Detections, appearances_of, decode_boxes, find_peaks
 
 MIN_SCORE = 0.18

@@ -15,11 +15,10 @@ from model.masks.shapes import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, roi_slices
 from model.methods.base import Method
 from model.types import Segmentation
-from model.video.cache import MeasurementCache
+from model.video.cache import MeasurementCache, segment_at
 from model.video.cues.trained import rois_around, segment_roi
 from model.video.keyframes import Keyframes
 from model.video.masks import as_tensor
-from model.video.tokens import segment_at
 
 _SIZE = (192, 256)  # of the mask of a photo in 4:3
 _MAX_CROP_AREA = 0.6  # of the photo; a second pass on a larger crop would show nothing new

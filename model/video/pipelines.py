@@ -31,9 +31,8 @@ from model.video.from_motion import FromMotion
 from model.video.photo import Photo, learned_objects, main_object
 from model.video.scene import Facts
 from model.video.spool import ProbabilitySpool
-from model.video.steps.appearance import CompleteByAppearance, CompleteByColour
+from model.video.steps.appearance import ApplyModel, CompleteByAppearance, CompleteByColour, model_of
 from model.video.steps.base import Plan, Step
-from model.video.steps.model import ApplyModel, model_of
 from model.video.steps.pauses import FillPauses
 from model.video.steps.plate import AddSmallObjects, SubtractPlate, SubtractSampledPlate
 from model.video.steps.proposals import AddProposedObjects

@@ -13,10 +13,10 @@ from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.errors import InputError
-from model.masks.ids import label_mask, upsample_ids
+from model.masks.ids import label_mask, object_extents, upsample_ids
 from model.masks.regions import regions_in
 from model.masks.resize import downscale
-from model.masks.shapes import Ids, Image
+from model.masks.shapes import Ids, Image, Mask
 from model.masks.soft import resize_mask
 from model.masks.upsampling import paint_regions, upsample_regions
 from model.methods.base import Segmenter
@@ -26,9 +26,33 @@ from model.video.chunk import ChunkResult, Networks, Observer, OnBatch, OnProgre
 from model.video.config import PredictorConfig
 from model.video.realtime import StreamIdentities, StreamTracks
 from model.video.refinement import refine_all
-from model.video.remnants import find_remnants
 from model.video.spool import FrameSpool
 from model.video.tracking.identities import RemovedTracks
+
+# The track filter judges the coarse masks. This finds the specks that refinement leaves of objects that passed it.
+
+_MAX_KEPT_FRACTION = 0.1  # of an object's coarse area; with less, refinement has rejected the object
+
+
+def find_remnants(refined: Ids, coarse: Ids, min_area_fraction: float) -> Mask | None:
+    """Return the pixels of the objects that refinement has all but erased in a frame; None if there are none.
+
+    Args:
+        refined: The id map after refinement.
+        coarse: The id map before it, at any resolution.
+        min_area_fraction: The size limit of the track filter. Only an object that fell below it can be a remnant.
+    """
+    before = {number: extent.area / coarse.size for number, extent in object_extents(coarse).items()}
+    remnants = [
+        number
+        for number, extent in object_extents(refined).items()
+        if before.get(number, 0.0) >= min_area_fraction
+        and extent.area / refined.size < min(min_area_fraction, _MAX_KEPT_FRACTION * before.get(number, 0.0))
+    ]
+    return np.isin(refined, remnants) if remnants else None
+
+
+# The video predictor: runs a pipeline on each chunk, then turns its result into full-resolution masks.
 
 FRAME_RATE = 24.0
 """Frames per second that are assumed for footage that states none."""

@@ -8,8 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.json_output import JsonFile
 from pipelines.commands.models import FeatureSha256, FeatureWeights, MergeFeatures, Overrides, Sequences, split
+from pipelines.commands.options import JsonFile
 from pipelines.commands.tables import print_table
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 import typer
@@ -10,8 +10,13 @@ import typer
 from pipelines.commands.tables import print_ignored_files, print_table, readable_bytes
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.progress import ConsoleProgress
+from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.base.text import plural
-from tasks.ingest.cost import Cost, read_headers
+from tasks.dataset.catalog import present_videos
+from tasks.ingest.cost import Cost, estimate_cost, read_headers
+from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.report import plan_lines, plan_totals
 from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.runs.clip_run import SegmentOptions
 from tasks.segmentation.runs.cost import estimate_masks
@@ -77,3 +82,36 @@ def duration_text(seconds: float) -> str:
         if seconds >= length:
             return f"{seconds / length:.1f} {unit}"
     return f"{seconds:.1f} s"
+
+
+# ``gwm plan``: show what ``ingest-footage`` would do, and estimate its cost.
+
+
+def plan_footage(
+    sources: list[str], dataset: str, request: RecipeRequest, policy: IngestPolicy, *, cost: bool
+) -> dict[str, Any]:
+    """Plan an ingest as the flow does, and read the headers of the videos to ingest. Nothing is written.
+
+    Returns the rows, the totals and the cost estimate as JSON-ready values. The estimate requires processing a sample;
+    with ``cost=False`` that is skipped and the estimate is None.
+    """
+    recipe = make_recipe(request, dataset, read_only=True)
+    with ConsoleProgress("read footage") as progress:
+        plan = prepare_ingest(
+            sources, dataset, recipe, policy=policy, read_only=True, on_progress=progress, settings=load_settings()
+        )
+    with ConsoleProgress("read headers") as progress:
+        footage = read_headers(plan.to_ingest, recipe, progress)
+    estimated = estimate_cost(plan, dataset, footage, load_settings(), weights=request.weights) if cost else None
+    if estimated:
+        footage = {source: replace(it, kept=estimated.kept.get(source, it.kept)) for source, it in footage.items()}
+    lines = plan_lines(plan, footage, present_videos(dataset))
+    return {
+        "dataset": dataset,
+        "recipe": recipe.model_dump(mode="json"),
+        "videos": [asdict(line) for line in lines],
+        "ignored_files": dict(plan.ignored_files),
+        "totals": [asdict(total) for total in plan_totals(lines)],
+        "cost": None if estimated is None else asdict(estimated),
+        "cost_lines": [] if estimated is None else cost_lines(estimated),
+    }

@@ -7,8 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.json_output import JsonFile
-from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2, with_options
+from pipelines.commands.options import JsonFile, OptionalModel, Quick, Resting, Sam2, with_options
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.base.text import plural
@@ -39,8 +38,7 @@ def plan(
 
     Nothing is written. The footage is read once, because videos are identified by a hash of their content.
     """
-    from pipelines.commands.cost import plan_masks
-    from pipelines.commands.plan import plan_footage
+    from pipelines.commands.cost import plan_footage, plan_masks
 
     if masks:
         if dataset is not None or not cost or (recipe, policy) != (RecipeRequest(), IngestPolicy()):

@@ -7,8 +7,7 @@ from typing import Annotated
 import typer
 
 from pipelines.commands.data import DatasetUri, Sources
-from pipelines.commands.json_output import JsonFile
-from pipelines.commands.options import OptionalModel
+from pipelines.commands.options import JsonFile, OptionalModel
 from pipelines.commands.tables import print_facts, print_table
 
 ModelReference = Annotated[

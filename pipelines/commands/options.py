@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Mapping
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import Field, fields
+from pathlib import Path
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import typer
@@ -77,3 +81,44 @@ def _option(field: Field[Any], kind: Any) -> inspect.Parameter:
     names = [f"--{field.name.replace('_', '-')}"] if kind is bool else []  # no --no-... counterpart
     annotation = Annotated[kind, typer.Option(*names, help=field.metadata["description"])]
     return inspect.Parameter(field.name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+
+
+# Makes ``--json`` print the result in every command, also in those where it takes a file.
+
+JsonFile = Annotated[
+    str | None, typer.Option("--json", metavar="[FILE]", help="Print the complete result as JSON, or write it to FILE.")
+]
+
+_STDOUT = "-"
+
+
+def with_json_value(arguments: list[str]) -> list[str]:
+    """Give a ``--json`` that names no output file the value for standard output."""
+    following = [*arguments[1:], _STDOUT * 2]
+    return [
+        f"--json={_STDOUT}" if argument == "--json" and not _can_be_output(after) else argument
+        for argument, after in zip(arguments, following, strict=False)
+    ]
+
+
+def _can_be_output(argument: str) -> bool:
+    """Tell a file name from the next option, and from footage, which must not be overwritten."""
+    path = Path(argument)
+    if path.is_file():
+        with path.open("rb") as file:
+            return b"\0" not in file.read(4096)
+    return argument == _STDOUT or not (argument.startswith("-") or path.is_dir())
+
+
+@contextmanager
+def printing_json(parameters: dict[str, Any]) -> Iterator[None]:
+    """Print the JSON file of a command if it is meant for standard output. Its tables then go to standard error."""
+    if parameters.get("json_file") != _STDOUT:
+        yield
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "result.json")
+        parameters["json_file"] = str(file)
+        with redirect_stdout(sys.stderr):
+            yield
+        typer.echo(file.read_text())

@@ -16,7 +16,7 @@ import typer
 from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.base.text import plural
 
 _MAX_ROWS = 40  # about one screen of a terminal
@@ -150,8 +150,7 @@ def render(
 ) -> None:
     """Render synthetic demo videos (H.264) with ground-truth masks and optical flow."""
     from pipelines.runtime.progress import ConsoleProgress
-    from tasks.storage.checks import prove_writable
-    from tasks.storage.location import location
+    from tasks.storage.location import location, prove_writable
     from tasks.synthetic.footage import render_footage
 
     place = location(out)

@@ -29,11 +29,21 @@ from prefect.exceptions import ObjectNotFound
 from prefect.flows import Flow, load_flow_from_entrypoint
 from prefect.workers.process import ProcessWorker
 
-from pipelines.runtime.edits import differences, former_defaults, job_variables_of, upgraded_parameters, with_edits
-from pipelines.runtime.entries import Entry, parse_entry
+from pipelines.runtime.edits import (
+    CLEAR_TEXT,
+    Entry,
+    clear_secrets,
+    differences,
+    former_defaults,
+    job_variables_of,
+    parse_entry,
+    references_in,
+    upgraded_parameters,
+    with_edits,
+    without_references,
+)
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables, module
-from pipelines.runtime.stored_secrets import CLEAR_TEXT, clear_secrets, references_in, without_references
 from tasks.base.credentials import redact
 from tasks.base.documents import load_yaml, read_document
 

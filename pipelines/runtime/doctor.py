@@ -27,8 +27,7 @@ from tasks.base.settings import Settings
 from tasks.compute.allocation import num_cpus, total_memory
 from tasks.compute.devices import gpu_problem
 from tasks.decoding.session import confinement
-from tasks.storage.checks import prove_writable, require_atomic_create
-from tasks.storage.location import location
+from tasks.storage.location import location, prove_writable, require_atomic_create
 from tasks.weights.catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, web_address
 from tasks.weights.fetch import cached_file, fetch_weights
 

@@ -2,14 +2,52 @@
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import fields
-from typing import Any
+from typing import Any, Literal
 
-from pipelines.runtime.stored_secrets import references_in
+from pydantic import BaseModel, ConfigDict, ValidationError
+
 from tasks.base.credentials import map_strings
 from tasks.base.options import IngestPolicy, RecipeRequest
+
+# Secrets in deployments. A reference to a block is stored as written, and the worker resolves it for each run.
+
+_REFERENCE = re.compile(r"\{\{\s*prefect\.(blocks|variables)\.[^{}]+}}")
+_SECRET_VARIABLE = re.compile(r"(.*_)?(SECRET|TOKEN|(PG)?PASSWORD|(API|ACCESS|SECRET|ACCOUNT)_KEY|AUTH_STRING)")
+_MIN_LENGTH = 8  # of a block's value; a shorter one may be an ordinary word
+
+CLEAR_TEXT = (
+    "{} has stored the secret {} in clear text, where every user of the server can read it. Replace the secret, and "
+    "refer to a Secret block instead; see docs/clusters.md#secrets"
+)
+
+
+def without_references(job_variables: Any) -> Any:
+    """Return the job variables without their references to Prefect's blocks and variables."""
+    return map_strings(job_variables, lambda text: _REFERENCE.sub("", text))
+
+
+def references_in(job_variables: Mapping[str, Any]) -> dict[str, str]:
+    """Return the environment variables that have such a reference."""
+    variables = job_variables.get("env") or {}
+    return {name: value for name, value in variables.items() if _REFERENCE.search(str(value))}
+
+
+def clear_secrets(tree: Any, known: Collection[str], path: str = "") -> Iterator[str]:
+    """Yield the dotted paths of the values that have a secret's name or contain a ``known`` one."""
+    if isinstance(tree, Mapping):
+        for key, value in tree.items():
+            yield from clear_secrets(value, known, f"{path}.{key}".lstrip("."))
+        return
+    is_named = _SECRET_VARIABLE.fullmatch(path.rpartition(".")[2]) and tree and not _REFERENCE.search(str(tree))
+    if is_named or any(secret in str(tree) for secret in known if len(secret) >= _MIN_LENGTH):
+        yield path
+
+
+# A three-way merge of a deployment's settings: its former defaults, its present values, and its new defaults.
 
 _VARIABLE = re.compile(r"\{\{ \$(\w+) }}")
 _ABSENT = object()
@@ -89,3 +127,48 @@ def upgraded_parameters(name: str, parameters: Mapping[str, Any]) -> dict[str, A
 def job_variables_of(template: Mapping[str, Any]) -> dict[str, Any]:
     """Return those of an entry of prefect.yaml."""
     return template.get("work_pool", {}).get("job_variables") or {}
+
+
+# The entries of prefect.yaml that ``pipelines.runtime.deploy`` can merge with a user's edits on the server.
+
+
+class _Strict(BaseModel):
+    model_config = ConfigDict(extra="forbid")
+
+
+class Schedule(_Strict):
+    """A cron schedule."""
+
+    slug: str
+    cron: str
+    timezone: str | None = None
+    active: bool = True
+
+
+class _WorkPool(_Strict):
+    name: Literal["local-process"]
+    work_queue_name: str = "default"
+    job_variables: dict[str, Any] = {}
+
+
+class Entry(_Strict):
+    """One deployment, with the values of its variables."""
+
+    name: str
+    entrypoint: str
+    work_pool: _WorkPool
+    parameters: dict[str, Any] = {}
+    schedules: list[Schedule] = []
+    triggers: list[dict[str, Any]] = []
+
+
+def parse_entry(template: Mapping[str, Any], variables: Mapping[str, str]) -> Entry | None:
+    """Return an entry, or None if it has other keys or placeholders, which only ``prefect deploy`` interprets."""
+    fields = with_variables(dict(template), variables)
+    pool = without_references(fields.get("work_pool"))
+    if "{{" in json.dumps({**fields, "work_pool": pool, "triggers": None}, default=str):  # events fill in the triggers
+        return None
+    try:
+        return Entry.model_validate(fields)
+    except ValidationError:
+        return None

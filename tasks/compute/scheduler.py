@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
@@ -19,13 +19,44 @@ from ray.exceptions import RayError, RayTaskError
 
 from tasks.base.errors import DeviceError, GwmError
 from tasks.compute.actors import Actor, ActorGroup, cause_of
-from tasks.compute.contention import Claim, choose_yielding, describe_claims, read_claims, read_nodes, read_precedence
-from tasks.compute.free_gpus import gpus_for_pool
-from tasks.compute.shares import PoolResources
+from tasks.compute.contention import (
+    TRAINING,
+    Claim,
+    choose_yielding,
+    describe_claims,
+    num_fitting,
+    read_claims,
+    read_nodes,
+    read_precedence,
+)
+from tasks.compute.shares import Node, PoolResources
+
+logger = logging.getLogger(__name__)
+
+# Decides how many GPUs of a shared cluster a pool may use. Its other actors compute on CPUs.
+
+
+def gpus_for_pool(
+    share: PoolResources, nodes: Mapping[str, Node], others: Sequence[Claim], pending: Sequence[Claim]
+) -> int:
+    """Return how many GPUs a pool may use, given the granted claims of ``others`` and those with precedence.
+
+    A pool that is mostly CPU work waits for no GPU, and also leaves them to a training that is about to start. One that
+    fills its GPUs waits for other pools, but not for a training, which may take days.
+    """
+    holders = [claim for claim in others if claim.purpose == TRAINING]
+    wanted = 0.0
+    if share.grows_on_cpus:
+        holders = [claim for claim in others if share.is_background or not claim.is_background]
+        wanted = sum(claim.resources.get("GPU", 0) for claim in pending if claim.purpose == TRAINING)
+    held = {name: [claim for claim in holders if claim.node_id == name] for name in nodes}
+    return max(0, sum(num_fitting({"GPU": 1}, nodes[name], held[name]) for name in nodes) - round(wanted))
+
+
+# Assigns the items of a pool to its actors, replaces broken actors, and yields to other jobs.
 
 Item = TypeVar("Item")
 
-logger = logging.getLogger(__name__)
 
 POLL_SECONDS = 3.0
 """How often a pool looks at the other jobs."""

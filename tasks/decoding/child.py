@@ -39,9 +39,9 @@ from PIL import Image
 from model.masks.resize import downscale, resize_nearest, scaled_size
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
-from tasks.decoding.alpha import NoBoard, WatchedBoard
 from tasks.decoding.annotations import decode_annotation
 from tasks.decoding.channel import Channel, ChannelError, SharedBlock
+from tasks.decoding.checkerboard import NoBoard, WatchedBoard
 from tasks.decoding.confinement import confine
 from tasks.decoding.containers import HEAD_BYTES
 from tasks.decoding.feed import serve_feed

@@ -6,13 +6,16 @@ gamuts are mapped to sRGB: the reference white of 203 nits (BT.2408) becomes whi
 
 from __future__ import annotations
 
+import io
 from functools import lru_cache
+from itertools import product
 from typing import Any, cast
 
 import cv2
 import numpy as np
 from av.video.reformatter import Colorspace, VideoReformatter
 from numpy.typing import NDArray
+from PIL import Image, ImageCms
 
 # Code points of ITU-T H.273, which FFmpeg uses
 _RGB = 0
@@ -110,3 +113,32 @@ def _srgb_codes() -> NDArray[np.uint8]:
     light = np.linspace(0, 1, 1 << 16)
     code = np.where(light <= 0.0031308, 12.92 * light, 1.055 * light ** (1 / 2.4) - 0.055)
     return np.round(255 * code).astype(np.uint8)
+
+
+# Converts a picture from its ICC profile, such as a phone's Display P3, to sRGB, which all results assume.
+
+_SAMPLES = np.array([list(product((0, 64, 128, 192, 255), repeat=3))], np.uint8)
+
+
+def srgb_transform(picture: Image.Image) -> ImageCms.ImageCmsTransform | None:
+    """Return the conversion to sRGB; None if the picture needs none, or if its profile is damaged or does not fit."""
+    profile = picture.info.get("icc_profile")
+    mode = "CMYK" if picture.mode == "CMYK" else "RGB"
+    return _transform(profile, mode) if profile and isinstance(profile, bytes) else None
+
+
+def in_srgb(picture: Image.Image) -> Image.Image:
+    """Return the colours of a picture in the mode RGB."""
+    transform = srgb_transform(picture)
+    return transform.apply(picture.convert(transform.input_mode)) if transform else picture.convert("RGB")
+
+
+@lru_cache(4)
+def _transform(profile: bytes, mode: str) -> ImageCms.ImageCmsTransform | None:
+    try:
+        transform = ImageCms.buildTransform(io.BytesIO(profile), ImageCms.createProfile("sRGB"), mode, "RGB")
+    except ImageCms.PyCMSError:
+        return None
+    if mode == "RGB" and np.allclose(transform.apply(Image.fromarray(_SAMPLES)), _SAMPLES.astype(float), atol=2):
+        return None
+    return transform

@@ -21,7 +21,7 @@ from pillow_heif import register_heif_opener
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.checkerboard import Checkerboard
-from tasks.decoding.profiles import in_srgb, srgb_transform
+from tasks.decoding.colours import in_srgb, srgb_transform
 
 register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
 

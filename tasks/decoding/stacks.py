@@ -17,9 +17,7 @@ from tasks.decoding.channel import VideoInfo
 from tasks.decoding.checkerboard import Checkerboard
 from tasks.decoding.images import STACK_FORMATS, Levels, common_levels, explained, levels_of, pictures_in, to_rgb
 from tasks.decoding.metadata import stack_layout
-from tasks.decoding.rates import image_frame_rate
-from tasks.decoding.resampling import resample
-from tasks.decoding.spans import Span, is_within
+from tasks.decoding.resampling import Span, image_frame_rate, is_within, resample
 
 _MAGIC = (b"GIF8", b"\x89PNG", b"II*\0", b"MM\0*", b"II+\0", b"MM\0+")
 

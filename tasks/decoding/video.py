@@ -31,8 +31,7 @@ from tasks.decoding.decoded import DecodedFrame, decoded_frames, with_damaged_en
 from tasks.decoding.demuxer import Demuxer
 from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
 from tasks.decoding.interlaced import deinterlaced
-from tasks.decoding.resampling import resample
-from tasks.decoding.spans import Span, is_within, packets_for
+from tasks.decoding.resampling import Span, is_within, packets_for, resample
 
 _HIGH_DEPTH_GREY = ("gray14", "gray16", "grayf32")
 """Pixel formats of thermal and scientific cameras, whose values cover only a part of the range."""

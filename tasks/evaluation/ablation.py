@@ -21,7 +21,7 @@ from tasks.dataset.catalog import open_dataset
 from tasks.dataset.recipe import recipe_difference
 from tasks.dataset.snapshot import DatasetSnapshot
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.evaluate import describe_model
 from tasks.evaluation.job import ClusteringBaseline
 from tasks.experiment.config import ExperimentConfig

@@ -24,8 +24,7 @@ from model.metrics.video import SequenceStatistics, boundary_accuracy, region_si
 from tasks.base.errors import DatasetError, InputError
 from tasks.base.text import decode_text, plural
 from tasks.decoding.annotations import COLOUR_IDS, WHITE, Labels, decode_labels
-from tasks.evaluation.benchmarks.check import frame_size, require_size
-from tasks.evaluation.benchmarks.files import is_folder, paired_folders, shortened
+from tasks.evaluation.benchmarks.files import frame_size, is_folder, paired_folders, require_size, shortened
 from tasks.evaluation.benchmarks.types import MaskFiles
 from tasks.evaluation.object_benchmark import ObjectSummary, choose_sequences
 from tasks.footage.files import open_footage

@@ -21,12 +21,11 @@ from model.video.predictor import VideoPredictor
 from tasks.base.errors import GwmError
 from tasks.base.settings import Settings
 from tasks.compute.devices import usable
-from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkSequence
 from tasks.evaluation.files import FinishedSequences
 from tasks.evaluation.job import EvaluationJob
-from tasks.evaluation.page import render_report
-from tasks.evaluation.pictures import PictureRow
+from tasks.evaluation.page import PictureRow, render_report
 from tasks.evaluation.report import IMPORTED, LAST_STEP, EvaluatedModel, EvaluationReport
 from tasks.evaluation.scores import LABEL_FREE
 from tasks.evaluation.sequence import SequenceResult, evaluate_sequence

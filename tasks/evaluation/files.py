@@ -14,8 +14,7 @@ from typing import Any
 
 from tasks.base.errors import ConfigError
 from tasks.evaluation.sequence import SequenceResult
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location, location, prove_writable
 
 KEPT_SECONDS = 24 * 3600.0
 """Long enough for a retry or a manual restart; after that, the benchmark's files may have changed."""

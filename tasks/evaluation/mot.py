@@ -23,8 +23,7 @@ from model.masks.shapes import Ids
 from model.metrics.tracking import FrameOverlaps, TrackingCounts, box_iou, count_tracking, match_boxes
 from tasks.base.errors import DatasetError
 from tasks.base.text import decode_text, plural
-from tasks.evaluation.benchmarks.check import frame_size, require_size
-from tasks.evaluation.benchmarks.files import is_folder, require_folder, shortened, subfolders
+from tasks.evaluation.benchmarks.files import frame_size, is_folder, require_folder, require_size, shortened, subfolders
 from tasks.evaluation.object_benchmark import ObjectSummary, choose_sequences
 from tasks.footage.files import base_name, list_folder
 from tasks.footage.frames import DecodeOptions, iterate_frames, probe

@@ -29,7 +29,7 @@ from tasks.base.errors import DatasetError, FootageError, InputError
 from tasks.base.text import decode_text
 from tasks.decoding.annotations import WHITE, decode_labels
 from tasks.decoding.images import decode_image
-from tasks.evaluation.benchmarks.check import require_size
+from tasks.evaluation.benchmarks.files import require_size
 from tasks.registry.model_files import load_model, read_description
 from tasks.storage.location import Location, location
 

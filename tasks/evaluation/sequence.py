@@ -35,7 +35,7 @@ from model.video.flow import FrameBatch
 from model.video.predictor import VideoPredictor
 from model.video.spool import ProbabilitySpool
 from tasks.evaluation.benchmarks.types import BenchmarkSequence
-from tasks.evaluation.pictures import PictureRow, draw_frames
+from tasks.evaluation.page import PictureRow, draw_frames
 from tasks.evaluation.scores import (
     GROUND_TRUTH_PER_FRAME,
     LABEL_FREE,

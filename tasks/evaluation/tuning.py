@@ -22,9 +22,9 @@ import numpy as np
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.foreground.alignment import semantic_affinity, semantic_alignment
 from model.foreground.choose import ForegroundRule, SegmentRoles, choose_grouping, count_merged, count_roles, group_mask
 from model.foreground.merging import MergingName
+from model.foreground.similarity import semantic_affinity, semantic_alignment
 from model.metrics.video import region_similarity
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader

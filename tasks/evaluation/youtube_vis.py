@@ -19,8 +19,7 @@ from tasks.base.documents import read_json
 from tasks.base.errors import DatasetError
 from tasks.base.text import plural
 from tasks.decoding.annotations import decode_coco_mask
-from tasks.evaluation.benchmarks.check import frame_size, require_size
-from tasks.evaluation.benchmarks.files import require_folder, shortened
+from tasks.evaluation.benchmarks.files import frame_size, require_folder, require_size, shortened
 from tasks.evaluation.object_benchmark import ObjectSummary, choose_sequences
 from tasks.footage.files import base_name, list_folder
 from tasks.footage.search import FootageItem

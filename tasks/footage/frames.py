@@ -26,10 +26,8 @@ from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.decoding.channel import AudioChunk, VideoInfo
 from tasks.decoding.images import Levels, common_levels
-from tasks.decoding.rates import IMAGE_FRAME_RATE, image_frame_rate
-from tasks.decoding.resampling import resample
+from tasks.decoding.resampling import IMAGE_FRAME_RATE, Span, image_frame_rate, resample
 from tasks.decoding.session import DecodeSession
-from tasks.decoding.spans import Span
 from tasks.footage.files import base_name, check_size, list_images, open_footage, unreadable
 from tasks.footage.parts import stream_of
 from tasks.footage.search import FootageItem

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise, takewhile
 
 from tasks.base.limits import DecodeLimits
-from tasks.decoding.rates import IMAGE_FRAME_RATE
+from tasks.decoding.resampling import IMAGE_FRAME_RATE
 from tasks.footage.files import extension, list_images
 from tasks.footage.frames import Frame
 from tasks.footage.search import FootageItem, FootageKind

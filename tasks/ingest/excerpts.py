@@ -22,7 +22,7 @@ from tasks.dataset.fingerprint import RecordingFingerprint
 from tasks.dataset.kept import SAME_TIME_SECONDS, KeptFootage
 from tasks.dataset.recipe import Recipe
 from tasks.decoding.channel import VideoInfo
-from tasks.decoding.spans import Span
+from tasks.decoding.resampling import Span
 from tasks.footage.frames import Frame, iterate_thumbnails
 from tasks.footage.search import FootageItem
 from tasks.ingest.recipes import is_camera_sample

@@ -35,8 +35,7 @@ from tasks.ingest.plan import IngestPlan, plan_ingest
 from tasks.ingest.publisher import Publisher
 from tasks.ingest.repair import find_damaged, repair_videos
 from tasks.ingest.worker import IngestJob, IngestWorker, ingest_pool
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import location
+from tasks.storage.location import location, prove_writable
 from tasks.storage.retries import with_retries
 
 

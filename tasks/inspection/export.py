@@ -44,9 +44,8 @@ from tasks.dataset.schema import flow_column
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip, StoredShard
 from tasks.inspection.detection import DEFAULT_MAX_FRAMES, DETECTION_FORMATS, select_frames, write_detection
 from tasks.inspection.visit import Progress, no_progress, visit
-from tasks.storage.checks import prove_writable
 from tasks.storage.hashing import hash_bytes
-from tasks.storage.location import Location
+from tasks.storage.location import Location, prove_writable
 
 DEFAULT_TAR_BYTES = 1_000_000_000
 """Size of a tar file: WebDataset's documentation recommends about a gigabyte."""

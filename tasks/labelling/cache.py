@@ -47,16 +47,14 @@ from tasks.dataset.snapshot import DatasetPin
 from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.experiment.config import ExperimentConfig
 from tasks.labelling.pseudo_labels import predict_window, teacher_spec
-from tasks.prediction.changes import window_changes
 from tasks.prediction.clips import stored_clip
-from tasks.prediction.measurements import sharing_measurements
+from tasks.prediction.measurements import sharing_measurements, window_changes
 from tasks.prediction.pseudo_labels import storing_pseudo_labels
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import WorkerDiedError, map_items
 from tasks.promotion.compare import windows_to_measure
-from tasks.segmentation.dataset import PUBLISH_SECONDS, mask_clip, mask_method
-from tasks.segmentation.mask_commits import MaskCommitter
-from tasks.storage.checks import prove_writable
+from tasks.segmentation.dataset import PUBLISH_SECONDS, MaskCommitter, mask_clip, mask_method
+from tasks.storage.location import prove_writable
 from tasks.storage.retries import with_retries
 from tasks.training.data.teachers import TEACHERS, teacher_key
 from tasks.training.driver.train import with_weight_hashes

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from model.masks.upsampling import paint_regions, upsample_regions
 from model.video.detection import Detection, detector_of
 from model.video.detector_stream import DetectorStream
-from model.video.field_monitor import UNKNOWN_SCENE, FieldMonitor
+from model.video.familiarity import UNKNOWN_SCENE, FieldMonitor
 from model.video.foreground import ForegroundDetection
 from model.video.predictor import VideoPredictor
 from model.video.realtime import Realtime

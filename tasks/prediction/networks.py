@@ -17,8 +17,7 @@ from model.methods.detector import DetectorConfig
 from model.methods.first_student import FirstStudent
 from model.methods.realtime import RealtimeModel, StudentConfig
 from model.methods.things import Things
-from model.networks.detector_network import DetectorNetwork
-from model.networks.foreground_network import ForegroundNetwork
+from model.networks.foreground_network import DetectorNetwork, ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from model.networks.mask_refiner import MaskRefiner
 from model.networks.small_unet import folded

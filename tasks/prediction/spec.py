@@ -12,7 +12,7 @@ from model.video import presets
 from model.video.config import PredictorConfig
 from model.video.predictor import VideoPredictor
 from model.video.tracking.identities import TrackFilter
-from tasks.base.object_options import ObjectOptions, check_max_pixels
+from tasks.base.options import ObjectOptions, check_max_pixels
 from tasks.base.release import RELEASE
 from tasks.compute.shares import Needs
 from tasks.footage.frames import DecodeOptions

@@ -40,8 +40,8 @@ from tasks.registry.registry import register_model, resolve_model
 from tasks.registry.runs import find_or_create_run, flatten
 from tasks.storage.downloads import partial_of
 from tasks.storage.location import Location, location
-from tasks.weights.backbones import Backbone, load_backbone
 from tasks.weights.catalogue import NAMED_WEIGHTS
+from tasks.weights.features import Backbone, load_backbone
 from tasks.weights.fetch import IMPORTED_NAME, LocalWeights, fetch_weights, imported_path
 
 

@@ -27,8 +27,7 @@ from tasks.dataset.windows import WindowSample
 from tasks.experiment.config import ExperimentConfig
 from tasks.registry.bundled import realtime_files
 from tasks.registry.model_files import ModelFiles, load_motion_model, read_model_files, same_architecture
-from tasks.training.data.keyframes import KeyframeReader
-from tasks.training.data.loader import PairReader
+from tasks.training.data.loader import KeyframeReader, PairReader
 from tasks.training.data.selection import labelled_windows
 from tasks.training.data.sources import open_pairs
 from tasks.training.data.teachers import TEACHERS, producer_key, teacher_key

@@ -15,7 +15,7 @@ import numpy as np
 from model.masks.regions import Region, components
 from model.masks.shapes import Image
 from model.video.detector_stream import DetectorStream
-from model.video.field_monitor import UNKNOWN_SCENE
+from model.video.familiarity import UNKNOWN_SCENE
 from model.video.foreground import ForegroundDetection
 from model.video.stream import Stream, StreamConfig, StreamFrame
 from tasks.base.errors import GwmError

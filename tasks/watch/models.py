@@ -13,7 +13,7 @@ from model.methods.realtime import RealtimeModel
 from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from model.video.chunk import Networks
-from model.video.field_monitor import FieldMonitor
+from model.video.familiarity import FieldMonitor
 from tasks.base.errors import GwmError, InputError, WeightsError
 from tasks.base.settings import Settings
 from tasks.prediction.networks import bundled_foreground, bundled_instances, instances_of

@@ -29,11 +29,9 @@ from typing import Any
 
 from tasks.base.documents import read_document
 from tasks.base.errors import StorageError
-from tasks.storage.checks import prove_writable
 from tasks.storage.links import TEMPORARY_SUFFIX
-from tasks.storage.location import location
-from tasks.watch.index import Count, EventIndex
-from tasks.watch.journal import Journal, parse_record
+from tasks.storage.location import location, prove_writable
+from tasks.watch.journal import Count, EventIndex, Journal, parse_record
 from tasks.watch.policies import RESERVED_BYTES, bytes_to_delete
 from tasks.watch.records import FORMAT, Event, EventReport, Gap, file_name, record_line
 

@@ -16,13 +16,12 @@ from pathlib import Path
 from tasks.base.errors import FootageError, ServiceError, StorageError, printable
 from tasks.base.settings import Settings
 from tasks.compute.allocation import num_cpus
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import location
+from tasks.storage.location import location, prove_writable
 from tasks.watch.analysis import Outputs
 from tasks.watch.camera import Orders
 from tasks.watch.enrolment import enrol
 from tasks.watch.models import ModelFollower
-from tasks.watch.notices import Notices
+from tasks.watch.notices import Notices, describe_recordings
 from tasks.watch.options import WatchOptions
 from tasks.watch.policies import GapFinder, retry_seconds
 from tasks.watch.records import Event, EventReport, FileReport, Gap, Report, SampleReport, Status, StatusReport
@@ -30,7 +29,6 @@ from tasks.watch.regions import Regions
 from tasks.watch.rescans import Rescans
 from tasks.watch.sources import Camera
 from tasks.watch.store import EventStore
-from tasks.watch.summary import describe_recordings
 from tasks.watch.workers import CameraGroup, RemoteGroup, assign_cameras
 
 _MODEL_CHECK_SECONDS = 10.0

@@ -11,7 +11,7 @@ from torch import nn
 from torch.multiprocessing import spawn
 
 from model.fitting import mask_loss
-from model.methods.anchored_linear import AnchoredLinear
+from model.methods.gwm_cue import AnchoredLinear
 from model.objective import FootageLabels
 from model.types import FramePair
 

@@ -13,8 +13,8 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 from pipelines.cli import app
-from pipelines.commands.json_output import with_json_value
 from pipelines.commands.models import split
+from pipelines.commands.options import with_json_value
 from pipelines.commands.tables import print_facts
 from tasks.base.errors import Rejection
 from tasks.base.settings import Settings

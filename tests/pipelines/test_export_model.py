@@ -52,7 +52,7 @@ def test_the_documented_code_gives_the_masks_of_a_stream(exported: str) -> None:
     subprocess.run([sys.executable, "-I", "-c", WITHOUT_PROJECT + code + RUN], cwd=folder, env=environment, check=True)
     theirs = np.load(folder / "masks.npy")
     with pytest.MonkeyPatch.context() as patch:  # the documented code neither aligns nor skips
-        patch.setattr("model.video.stabiliser.Stabiliser.update", lambda self, image: IDENTITY)
+        patch.setattr("model.video.follower.Stabiliser.update", lambda self, image: IDENTITY)
         patch.setattr("model.video.foreground.windows_around", lambda tiles: [(slice(0, 96), slice(0, 192))])
         stream = Stream(bundled_foreground(), 25.0)
         ours = np.stack([cv2.resize(stream.update(frame).probability, (128, 64)) > 0.5 for frame in frames])

@@ -21,12 +21,10 @@ from prefect.client.schemas.schedules import CronSchedule
 from prefect.states import Pending, Running, Scheduled
 
 from pipelines.runtime import deploy, start_worker
-from pipelines.runtime.edits import former_defaults, upgraded_parameters, with_edits
-from pipelines.runtime.entries import parse_entry
+from pipelines.runtime.edits import clear_secrets, former_defaults, parse_entry, upgraded_parameters, with_edits
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.servers import WORK_POOL, deployment_variables
 from pipelines.runtime.status import read_status
-from pipelines.runtime.stored_secrets import clear_secrets
 from tests.architecture import ROOT
 from tests.pipelines.test_deployments import DEPLOYMENTS
 

@@ -5,30 +5,101 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import reduce
+from typing import NamedTuple
 
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 from torch import Tensor
 
 from model.masks.regions import components
-from model.masks.resize import resize_fast, resize_linear
+from model.masks.resize import resize_area, resize_fast, resize_linear
 from model.masks.shapes import Image, Mask
 from model.masks.soft import resize_mask
-from model.networks.foreground_network import ForegroundNetwork
+from model.networks.foreground_network import CELL_PX, NUM_CELL_PLANES, ForegroundNetwork
 from model.types import CLEAR_CHANGE
-from model.video.background import estimate_background, evenly_spaced, is_featureless
+from model.video.background import EVEN_LEVELS, Background, estimate_background, evenly_spaced, is_featureless
 from model.video.batching import in_parallel
 from model.video.cache import MeasurementCache, cached
 from model.video.camera import CameraEstimation, CameraMotion, Stretch, aligned_samples
 from model.video.change import changes
 from model.video.chunk import Chunk, ChunkMasks, OnProgress
-from model.video.cues.passes import Found, Pass, mean_of
-from model.video.cues.plain_plate import unlike_plain_plate, with_plain_plate
 from model.video.foreground import ForegroundDetection, ForegroundDetector
-from model.video.illumination import in_one_light
+from model.video.plate import in_one_light
 from model.video.spool import FrameSpool, ProbabilitySpool, packed_cells
+
+# The output of a pass of the foreground network over many frames, and the mean of several passes.
+
+
+class Found(NamedTuple):
+    """The foreground of one frame."""
+
+    mask: Float[Tensor, "H W"]
+    cells: Float[Tensor, "6 h w"] | None = None
+    """Its centres and boxes, as ``packed_cells``; None if no ``DetectorNetwork`` has drawn the mask."""
+
+
+class Pass:
+    """A list of ``Found`` on disk."""
+
+    def __init__(self, frames: Iterable[Found] = ()) -> None:
+        self.masks = ProbabilitySpool()
+        self._cells = ProbabilitySpool()
+        self._has_cells = False
+        self.extend(frames)
+
+    def extend(self, frames: Iterable[Found]) -> None:
+        """Append frames of one size."""
+        for mask, cells in frames:
+            self._has_cells |= cells is not None
+            no_centres = torch.zeros(NUM_CELL_PLANES, *(side // CELL_PX for side in mask.shape))
+            self.masks.extend([mask])
+            self._cells.extend([no_centres if cells is None else cells])
+
+    def at(self, frames: range, frame: int) -> Found:
+        """Return a frame of a pass over ``frames``, or the mean of its neighbours if the pass has skipped it."""
+        near = [frame] if frame in frames else [each for each in (frame - 1, frame + 1) if each in frames]
+        places = map(frames.index, near)
+        return mean_of([Found(self.masks.group(n), self._cells[n] if self._has_cells else None) for n in places])
+
+    def as_chunk(self, camera: CameraMotion, sharp_frames: Iterable[int]) -> ChunkMasks:
+        """Return a pass over all frames of a chunk."""
+        cells = self._cells if self._has_cells else None
+        return ChunkMasks(camera=camera, masks=self.masks, sharp_frames=frozenset(sharp_frames), cells=cells)
+
+
+def mean_of(passes: Sequence[Found]) -> Found:
+    """Average the masks. A pass counts for the cells as far as it sees an object there."""
+    if len(passes) == 1:
+        return passes[0]
+    masks = torch.stack([each.mask for each in passes])
+    if not (known := [each.cells for each in passes if each.cells is not None]):
+        return Found(masks.mean(0))
+    cells = torch.stack(known)
+    weights = torch.from_numpy(np.stack([resize_area(mask.numpy(), cells.shape[2:]) for mask in masks]))[:, None] + 1e-3
+    return Found(masks.mean(0), (weights * cells).sum(0) / weights.sum(0))
+
+
+# Background subtraction before a featureless background, whose plate is known even where it was never seen.
+
+
+def with_plain_plate(background: Background) -> Background:
+    """Return the model of a featureless background, whose usual colour replaces what objects have always hidden."""
+    plate, spread, support = (each.copy() for each in (background.plate, background.spread, background.support))
+    is_hidden = support == 0
+    plate[is_hidden] = np.median(plate, (0, 1))
+    spread[is_hidden] = np.median(spread)
+    support[is_hidden] = 255
+    return Background(plate=plate, spread=spread, support=support)
+
+
+def unlike_plain_plate(image: Image) -> Bool[np.ndarray, "h w"]:
+    """Return the pixels that do not have the colour of the image's featureless background."""
+    return np.asarray(np.abs(image - np.median(image[::4, ::4], (0, 1))).max(2) > EVEN_LEVELS)
+
+
+# Background subtraction: the network of the real-time model, with what only a whole clip allows.
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
 _WARP_BLUR = 1.4  # objects must be so much larger to stand out against a plate that is warped in every frame

@@ -14,14 +14,13 @@ from model.masks.shapes import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods.base import Method
 from model.video.batching import on_device
-from model.video.cache import MeasurementCache
+from model.video.cache import MeasurementCache, segment_at
 from model.video.chunk import Chunk, frames_in
 from model.video.cues.fusion import propagate_keyframes
 from model.video.keyframes import Keyframes
 from model.video.masks import as_tensor
 from model.video.roi import RoiSelection
 from model.video.spool import ProbabilitySpool
-from model.video.tokens import segment_at
 
 _SIZE = (128, 224)  # of the model's masks in a frame of 16:9
 

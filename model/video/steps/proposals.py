@@ -17,18 +17,17 @@ from model.masks.resize import resize_nearest
 from model.masks.shapes import Mask
 from model.masks.soft import resize_mask
 from model.video.batching import batch_size, batches, on_device
+from model.video.cache import segment_at
 from model.video.change import Change, changes
 from model.video.chunk import Chunk, ChunkMasks, Networks, Reference
 from model.video.cues.fusion import agreed_between, propagated
 from model.video.cues.layers import moving_layers
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.cues.proposals import Proposal, Proposals, added_to, spread
-from model.video.cues.weak_motion import weak_motion
+from model.video.cues.proposals import Proposal, Proposals, added_to, spread, weak_motion
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
 from model.video.masks import as_tensor
 from model.video.spool import ProbabilitySpool
 from model.video.steps.base import Context, Estimate, Step
-from model.video.tokens import segment_at
 
 _PATCH_AREA_PX = 14**2
 _NUM_REMEMBERED = 6  # keyframes, for the next chunk

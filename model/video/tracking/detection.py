@@ -16,8 +16,7 @@ from model.masks.ids import nearest_id
 from model.masks.regions import Region, components, regions_in
 from model.masks.resize import resize_area, resize_linear
 from model.masks.shapes import Image, Mask
-from model.networks.detector_network import instances_in
-from model.networks.foreground_network import CELL_PX
+from model.networks.foreground_network import CELL_PX, instances_in
 from model.networks.instance_network import InstanceNetwork, Instances
 from model.video.tracking.atlas import Tile, nearby_groups, pack
 
@@ -213,6 +212,7 @@ def _claims(boxes: Boxes, parts: Sequence[Region]) -> np.ndarray:
 
 
 def appearances_of(image: Image, mask: Mask, boxes: Boxes) -> Float[np.ndarray, "n d"]:
+    """Return the logarithms of the mean foreground colours in horizontal bands of each box."""
     bands = np.reshape([_band_colours(image, mask, box) for box in boxes.tolist()], (-1, _NUM_BANDS, 4))
     return np.asarray(np.log(255 * bands[..., :3] / (bands[..., 3:] + 1e-3) + 24).reshape(-1, 3 * _NUM_BANDS))
 

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from tasks.base.errors import ConfigError, DatasetError
 from tasks.base.text import plural
 from tasks.evaluation.benchmarks.cdnet import CDNET
-from tasks.evaluation.benchmarks.check import check_annotations as check_annotations
 from tasks.evaluation.benchmarks.fbms59 import FBMS59
+from tasks.evaluation.benchmarks.files import check_annotations as check_annotations
 from tasks.evaluation.benchmarks.files import missing_numbers, shortened
 from tasks.evaluation.benchmarks.stills import STILLS
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkFamily, BenchmarkSequence

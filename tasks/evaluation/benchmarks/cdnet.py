@@ -12,8 +12,15 @@ from numpy.typing import NDArray
 
 from tasks.base.errors import DatasetError
 from tasks.decoding.images import load_picture
-from tasks.evaluation.benchmarks.check import require_size
-from tasks.evaluation.benchmarks.files import is_folder, last_number, require_folder, shortened, stem, subfolders
+from tasks.evaluation.benchmarks.files import (
+    is_folder,
+    last_number,
+    require_folder,
+    require_size,
+    shortened,
+    stem,
+    subfolders,
+)
 from tasks.evaluation.benchmarks.types import BenchmarkFamily, BenchmarkSequence, MaskFiles
 from tasks.footage.files import list_folder
 from tasks.footage.search import FootageItem

@@ -15,9 +15,9 @@ from model.errors import GwmError
 from tasks.base.errors import InputError
 from tasks.footage.files import natural_key
 from tasks.review.session.browser import write_proxy_video
-from tasks.review.session.messages import message_of
 from tasks.review.session.open_clip import Job, OpenClip
 from tasks.review.session.priority import lower_thread_priority
+from tasks.review.session.worker import message_of
 from tasks.segmentation.results.result_folder import ResultFolder
 from tasks.storage.location import location
 

@@ -20,7 +20,7 @@ from model.masks.resize import resize_linear
 from model.masks.shapes import Image, Mask
 from model.memory import return_free_memory
 from model.sam2.network import Sam2
-from tasks.base.errors import InputError
+from tasks.base.errors import FootageError, InputError
 from tasks.base.text import plural
 from tasks.decoding.images import decode_image
 from tasks.footage.frames import DecodeOptions, iterate_frames
@@ -31,11 +31,20 @@ from tasks.review.local_edits.propagate import propagate_edit
 from tasks.review.prompted.click import ClickContext
 from tasks.review.prompted.segmenter import FrameSegmenter
 from tasks.review.prompted.tracker import propagate_prompt
-from tasks.review.session.messages import message_of
 from tasks.review.session.priority import PRIORITY, lower_thread_priority
 from tasks.segmentation.results.relink import footage_of
 from tasks.visualisation.pictures import jpeg_bytes
 from tasks.weights.sam2 import load_sam2
+
+# Errors as the review page shows them.
+
+
+def message_of(error: Exception) -> str:
+    """Return an error's message, without the code such as ``not_found`` by which reports group rejected footage."""
+    return error.detail if isinstance(error, FootageError) else str(error)
+
+
+# The computation behind one clip's edits: interpreting clicks, and propagating edits in a background thread.
 
 _logger = logging.getLogger(__name__)
 

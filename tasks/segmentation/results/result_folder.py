@@ -32,8 +32,7 @@ from tasks.base.credentials import conceal
 from tasks.base.errors import StorageError
 from tasks.base.local_paths import hide_path
 from tasks.footage.files import natural_key
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import Location
+from tasks.storage.location import Location, prove_writable
 from tasks.storage.retries import is_transient
 from tasks.visualisation.pictures import jpeg_bytes
 

@@ -10,10 +10,17 @@ from jaxtyping import Float
 from scipy.special import stdtrit
 
 from model.masks.ids import object_extents
+from model.masks.shapes import Image
+from model.methods.detector import NUM_SCENES, Detector, thumbnail
 from model.video.detection import BoxTrack
+from model.video.familiarity import view_of
+from tasks.base.settings import Settings
+from tasks.dataset.frames import FrameReader
 from tasks.dataset.windows import Window
+from tasks.registry.model_files import load_model
 from tasks.training.detector.labels import Teachers, teacher_ids
 from tasks.training.detector.tracks import Kind
+from tasks.weights.bundled import GWM_MODEL
 
 _MIN_PIXELS = 40_000
 _MAX_PIXELS = 300_000  # the network then takes about as long as decoding, tracking and writing
@@ -97,3 +104,30 @@ def matches_teacher(scores: Sequence[WindowScores], threshold: float) -> bool:
     gains = np.array([np.interp(threshold, _THRESHOLDS, each.detector) - each.teacher for each in scores])
     radius = stdtrit(len(gains) - 1, _CONFIDENCE) * gains.std(ddof=1) / len(gains) ** 0.5
     return bool(gains.mean() - radius > -_TOLERANCE)
+
+
+# Stores in a detector what its footage looks like, so that it is used only where it is known to work.
+
+
+def remember_field(detector: Detector, windows: Sequence[Window]) -> None:
+    """Describe frames of the windows by their colours and textures, and by DINOv2 unless that is switched off.
+
+    Raises WeightsError if DINOv2 cannot be loaded.
+    """
+    frames = [(window, window.frames[place]) for place in (0, -1) for window in windows][:NUM_SCENES]
+    images = [_thumbnail(window, frame) for window, frame in frames]
+    detector.scenery.remember(images)
+    if Settings().features != "none":
+        head = load_model(str(GWM_MODEL), device=str(detector.threshold.device)).method
+        for image in images[: len(windows)]:
+            detector.views.add(view_of(image, head))
+
+
+def is_new_camera(window: Window, detector: Detector) -> bool:
+    """Return whether a window's scenery is none that the detector was trained on."""
+    return not detector.scenery.shows(_thumbnail(window, window.frames[0]))
+
+
+def _thumbnail(window: Window, frame: int) -> Image:
+    image = FrameReader.of_clip(window.dataset, window.clip).read_image(0, frame)
+    return thumbnail(np.ascontiguousarray(image.permute(1, 2, 0).numpy()))

@@ -32,7 +32,7 @@ from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.experiment.config import OptimisationConfig
 from tasks.training.data.loader import Sample
 from tasks.training.detector import calibration
-from tasks.training.detector.field import is_new_camera, remember_field
+from tasks.training.detector.calibration import is_new_camera, remember_field
 from tasks.training.detector.labels import LabelledWindow, Teachers
 from tasks.training.detector.material import Material, WindowLabels, of_all_workers
 from tasks.training.detector.samples import compose

@@ -26,8 +26,7 @@ from tasks.registry.pyfunc import log_model
 from tasks.registry.registry import absolute_reference, find_damage, register_logged
 from tasks.registry.runs import PendingPoints, open_run
 from tasks.registry.versions import RIVAL
-from tasks.storage.checks import prove_writable
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location, location, prove_writable
 from tasks.training.data.loader import require_flow
 from tasks.training.data.teachers import pinned_teacher
 from tasks.training.driver.run import TrainingRun, generated_id, pin_datasets

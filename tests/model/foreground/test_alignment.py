@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 import torch
 
-from model.foreground.alignment import semantic_affinity, semantic_alignment
 from model.foreground.choose import SegmentRoles, choose_grouping
 from model.foreground.evidence import ClipEvidence
+from model.foreground.similarity import semantic_affinity, semantic_alignment
 from model.foreground.statistics import SegmentStatistics, object_segment
 
 

@@ -18,7 +18,7 @@ from model.methods.base import Method, MethodConfig
 from model.methods.gwm import GwmConfig
 from model.methods.imas_dino import ImasDinoConfig
 from model.networks.dino_segmenter import DinoConfig
-from model.networks.patch_features import PatchFeatures
+from model.networks.frozen_vit import PatchFeatures
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
 from model.types import FramePair
 

@@ -4,7 +4,7 @@ import pytest
 import torch
 
 from model.masks.soft import WHOLE_FRAME
-from model.metrics.coherence import feature_coherence
+from model.metrics.quality import feature_coherence
 
 
 def columns(start, stop):
@@ -25,11 +25,11 @@ FEATURES = torch.stack([MOVING, PARKED, ~MOVING & ~PARKED]).float()
         (MOVING, 1),
         (WITH_SHADOW, (100 + 40 * 39 / 199) / (140 + 160 * 40 / 199)),
         (columns(0, 9), (90 * 89 / 99) / (90 + 10 * 90 / 99)),
-        (PARKED, 0),
+        (PARKED, 1),
         (columns(0, 0), 0),
-        (columns(0, 40), 14 / 40 / 0.6),
+        (columns(0, 40), 1),
     ],
     ids=["exact", "the teacher's", "incomplete", "parked", "empty", "full"],
 )
 def test_the_score_has_its_closed_form_and_ranks_the_exact_mask_above_the_teachers(mask, expected):
-    assert feature_coherence(mask, FEATURES, WHOLE_FRAME, WITH_SHADOW) == pytest.approx(expected, abs=1e-3)
+    assert feature_coherence(mask, FEATURES, WHOLE_FRAME) == pytest.approx(expected, abs=1e-3)

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 import torch
 
-from model.metrics.fit import edge_contrast
+from model.metrics.quality import edge_contrast
 
 
 def box(top, left, height=64, width=112):

@@ -11,9 +11,9 @@ from torch import Tensor, nn
 from model.errors import InputError, WeightsError
 from model.methods import build_method
 from model.methods.gwm import Gwm, GwmConfig
+from model.methods.released import convert_released_head
 from model.networks.maskformer import MaskFormer, MaskFormerConfig, cut_to_image, fit_to_image
 from model.networks.maskformer_head import PixelDecoder, QueryDecoder, sine_positions
-from model.networks.released_names import convert_released_head
 from model.types import FramePair
 from tests.architecture import imports_of, project_modules
 

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 from model.errors import InputError, WeightsError
 from model.networks.segment_flow import SegmentFlow
-from model.optical_flow.pwc_checkpoints import convert_arflow_checkpoint, convert_pwc_checkpoint
+from model.optical_flow.pwc import convert_arflow_checkpoint, convert_pwc_checkpoint
 from model.optical_flow.pwc_networks import RADIUS, PwcLite, PwcNet, local_correlation, warp_inside
 from model.weights import fit_state_dict
 from tests.model.optical_flow import reference_pwc as reference

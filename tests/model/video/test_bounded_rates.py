@@ -11,8 +11,8 @@ import torch
 
 from benchmarks.long_recording import traffic
 from model.methods.gwm_cue import GwmCueConfig
+from model.networks.frozen_vit import PatchFeatures
 from model.networks.mask_refiner import MaskRefiner
-from model.networks.patch_features import PatchFeatures
 from model.optical_flow.dis import DisEstimator
 from model.optical_flow.warp import inverted
 from model.video import presets

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from model.methods import build_method
-from model.methods.training_views import TrainingViews
+from model.methods.base import TrainingViews
 from model.video import presets
 from model.video.cache import MeasurementCache
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar

@@ -5,8 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from benchmarks.scoreboard.alterations import ALTERATIONS
-from model.video.illumination import in_one_light
-from model.video.plate import RunningPlate
+from model.video.plate import RunningPlate, in_one_light
 
 SCENE = np.random.default_rng(0).integers(120, 200, (224, 400, 3), np.uint8)
 CLOUDY = np.array(ALTERATIONS["cloud"].appearance([SCENE] * 13))

@@ -10,7 +10,7 @@ from model.video.background import is_featureless
 from model.video.camera import CameraEstimation
 from model.video.chunk import Chunk
 from model.video.flow import ChunkFlow
-from model.video.inset import find_inset
+from model.video.from_motion import find_inset
 from tasks.prediction.spec import PredictorSpec
 
 PICTURE = np.s_[40:180, 100:360]

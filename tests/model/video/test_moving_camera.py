@@ -12,8 +12,7 @@ import torch
 from model.masks.run_length import RunLengthIds
 from model.masks.soft import WHOLE_FRAME
 from model.video.camera import CameraEstimation
-from model.video.cues.parallax import independence
-from model.video.cues.small_objects import with_small_objects
+from model.video.cues.small_objects import independence, with_small_objects
 from model.video.follower import CameraFollower
 from model.video.keyframes import Keyframes
 from model.video.plate import RunningPlate

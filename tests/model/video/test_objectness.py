@@ -11,10 +11,9 @@ from model.masks.soft import crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods.things import Things, ThingsConfig
 from model.types import Segmentation
 from model.video.chunk import Observer
-from model.video.cues.diffusion import FeatureDiffusion
 from model.video.cues.fusion import Fusion, propagate_keyframes
 from model.video.cues.motion import Motion
-from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.objectness import FeatureDiffusion, ObjectnessPrior
 from model.video.masks import Cue
 from model.video.refinement import LearnedRefinement
 from model.video.roi import RoiSelection

@@ -8,9 +8,8 @@ import numpy as np
 import pytest
 import torch
 
-from model.video.predictor import VideoPredictor
+from model.video.predictor import VideoPredictor, find_remnants
 from model.video.refinement import CrfRefinement
-from model.video.remnants import find_remnants
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import square_clip
 

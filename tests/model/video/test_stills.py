@@ -13,7 +13,7 @@ import gwm
 from model.optical_flow.dis import DisEstimator
 from model.video.cues.seeds import Seeds, changed_objects
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.shared import SHARED, shared_or_skip

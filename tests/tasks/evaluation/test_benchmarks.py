@@ -10,7 +10,7 @@ import pytest
 
 from tasks.base.errors import ConfigError, DatasetError, FootageError
 from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
-from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import MaskFiles, crop_central_square
 from tasks.visualisation.video import VideoWriter
 from tests.shared import DAVIS, SHARED, shared_or_skip

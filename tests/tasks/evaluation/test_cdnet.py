@@ -14,7 +14,7 @@ from model.video.chunk import Networks
 from model.video.predictor import VideoPredictor
 from tasks.base.errors import DatasetError, FootageError
 from tasks.evaluation.benchmarks import open_benchmark
-from tasks.evaluation.benchmarks.check import check_annotations
+from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.job import EvaluationJob
 from tasks.evaluation.page import render_report
 from tasks.evaluation.report import EvaluatedModel, EvaluationReport

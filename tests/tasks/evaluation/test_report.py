@@ -11,8 +11,7 @@ import pytest
 from tasks.evaluation.benchmarks import BENCHMARKS
 from tasks.evaluation.benchmarks.types import Benchmark
 from tasks.evaluation.job import EvaluationJob
-from tasks.evaluation.page import render_report
-from tasks.evaluation.pictures import PictureRow
+from tasks.evaluation.page import PictureRow, render_report
 from tasks.evaluation.report import EvaluatedModel, EvaluationReport
 from tasks.evaluation.scores import (
     BORDER_RULE,

@@ -27,7 +27,7 @@ from model.video.refinement import CrfRefinement
 from tasks.base.errors import InputError
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.evaluation.benchmarks.types import BenchmarkSequence
-from tasks.evaluation.pictures import worst_frames
+from tasks.evaluation.page import worst_frames
 from tasks.evaluation.scores import (
     BORDER_RULE,
     GROUND_TRUTH_PER_FRAME,

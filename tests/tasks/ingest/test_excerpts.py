@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from model.video.activity import cell_changes, unusual_changes
-from pipelines.commands.plan import plan_footage
+from pipelines.commands.cost import plan_footage
 from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset

@@ -17,6 +17,7 @@ from model.masks.shapes import iou
 from tasks.base.errors import DatasetError, InputError, StorageError
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
+from tasks.inspection.detection import outlines_in
 from tasks.inspection.detection_frames import (
     SPLITS,
     Frame,
@@ -26,7 +27,6 @@ from tasks.inspection.detection_frames import (
     within_budget,
 )
 from tasks.inspection.export import export_dataset
-from tasks.inspection.outlines import outlines_in
 from tasks.segmentation.measures import Seen
 from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip

@@ -13,9 +13,8 @@ import torch
 from timm.models.resnet import Bottleneck, ResNet
 
 from model.methods import build_method
-from model.methods.released import read_released
+from model.methods.released import convert_released_head, read_released
 from model.networks.maskformer import MaskFormerConfig
-from model.networks.released_names import convert_released_head
 from model.weights import sha256_of
 from tasks.base.errors import GwmError, InputError, ModelNotFoundError
 from tasks.base.settings import Settings
@@ -25,7 +24,7 @@ from tasks.registry.model_files import load_model
 from tasks.registry.registry import resolve_model
 from tasks.registry.runs import mlflow_client
 from tasks.registry.versions import list_models
-from tasks.weights.backbones import load_backbone
+from tasks.weights.features import load_backbone
 from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import (
     State,

@@ -14,10 +14,9 @@ from tasks.base.errors import InputError, ModelNotFoundError
 from tasks.base.settings import Settings
 from tasks.registry.model_files import Provenance, load_model, save_model
 from tasks.registry.pyfunc import log_model
-from tasks.registry.quick_lookup import quick_version
 from tasks.registry.registry import MODELS_KEPT, register_model, resolve_model
 from tasks.registry.runs import find_or_create_run, open_run
-from tasks.registry.versions import delete_version, find_alias, find_version, list_models, set_alias
+from tasks.registry.versions import delete_version, find_alias, find_version, list_models, quick_version, set_alias
 from tasks.served_model import ServedModel
 from tasks.storage.location import location
 from tests.tasks.support.tiny_models import saved_model

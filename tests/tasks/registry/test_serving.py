@@ -36,10 +36,9 @@ from tasks.dataset.snapshot import DatasetPin
 from tasks.registry.model_files import load_model
 from tasks.registry.pyfunc import REQUIREMENTS, log_model
 from tasks.registry.registry import register_model, resolve_model
-from tasks.registry.request_limits import read_request
 from tasks.registry.runs import find_or_create_run, mlflow_client
 from tasks.registry.versions import RegisteredModel, list_models
-from tasks.served_model import ServedModel
+from tasks.served_model import ServedModel, read_request
 from tasks.storage.location import location
 from tests.architecture import ROOT
 from tests.pipelines.test_servers import free_port

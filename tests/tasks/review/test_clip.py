@@ -12,7 +12,7 @@ import pytest
 import gwm
 from model.masks.regions import PackedRegion
 from tasks.base.errors import FootageError, InputError
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.base.settings import Settings
 from tasks.inspection.trace import trace
 from tasks.review.corrections.clip import ClipReview

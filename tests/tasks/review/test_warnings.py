@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tasks.review.session.monitor import MaskWarning, find_warnings
 from tasks.review.session.open_clip import OpenClip
-from tasks.review.session.warnings import MaskWarning, find_warnings
 from tasks.segmentation.measures import measure, small
 from tests.tasks.support.two_squares import segmented, write_video
 

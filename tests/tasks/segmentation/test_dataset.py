@@ -14,7 +14,7 @@ import torch
 import gwm
 from model.video import presets
 from tasks.base.errors import DatasetError, StorageError, TransientStorageError, WeightsError
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.base.settings import Settings
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
 from tasks.dataset.snapshot import DatasetPin, StoredClip

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from tasks.base.errors import DatasetError
-from tasks.segmentation.mask_commits import MaskCommitter
+from tasks.segmentation.dataset import MaskCommitter
 
 
 def test_a_slow_commit_blocks_no_clip_and_a_failed_one_loses_none(monkeypatch):
@@ -18,7 +18,7 @@ def test_a_slow_commit_blocks_no_clip_and_a_failed_one_loses_none(monkeypatch):
         if len(batches) == 1:
             raise DatasetError("refused")
 
-    monkeypatch.setattr("tasks.segmentation.mask_commits.publish_masks", publish)
+    monkeypatch.setattr("tasks.segmentation.dataset.publish_masks", publish)
     commits = MaskCommitter("dataset", 0.0)
     for clip in range(5):
         commits.add(clip)

@@ -17,9 +17,8 @@ import ray
 from tasks.base.errors import StorageError
 from tasks.base.settings import S3Setting, job_environment, s3_setting
 from tasks.storage import filesystems
-from tasks.storage.checks import prove_writable
 from tasks.storage.filesystems import fsspec_view, storage_options
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location, location, prove_writable
 from tests.s3_server import S3Server
 
 

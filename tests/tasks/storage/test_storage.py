@@ -14,9 +14,8 @@ import pytest
 from botocore.exceptions import EndpointConnectionError
 
 from tasks.base.errors import StorageError
-from tasks.storage.checks import prove_writable
 from tasks.storage.links import TEMPORARY_SUFFIX
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location, location, prove_writable
 
 
 @pytest.fixture(params=["local", "memory", "s3"])

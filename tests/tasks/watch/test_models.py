@@ -10,7 +10,7 @@ import torch
 import gwm
 from model.masks.shapes import Image
 from model.methods import build_method
-from model.video.field_monitor import UNKNOWN_SCENE
+from model.video.familiarity import UNKNOWN_SCENE
 from model.weights import load_state_dict
 from tasks.base.errors import InputError
 from tasks.base.settings import Settings

@@ -10,9 +10,9 @@ import pytest
 from tasks.base.errors import InputError
 from tasks.base.limits import DecodeLimits
 from tasks.watch.layouts import read_path
+from tasks.watch.notices import describe_recordings
 from tasks.watch.recordings import Span, recording_span
 from tasks.watch.sources import find_cameras
-from tasks.watch.summary import describe_recordings
 from tests.tasks.support.passing_ball import frames, write, write_cameras
 
 NOON = datetime(2024, 5, 6, 12).timestamp()

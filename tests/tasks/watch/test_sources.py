@@ -11,10 +11,9 @@ import pytest
 from tasks.base.credentials import conceal
 from tasks.base.errors import InputError
 from tasks.watch.layouts import read_path
-from tasks.watch.names import folder_identity
 from tasks.watch.notices import Notices
 from tasks.watch.recordings import Recording, group_by_camera
-from tasks.watch.sources import find_cameras
+from tasks.watch.sources import find_cameras, folder_identity
 from tests.architecture import ROOT
 
 SECRET = "dummy/pass#1"

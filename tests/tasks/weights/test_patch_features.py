@@ -10,7 +10,7 @@ from timm.models.vision_transformer import VisionTransformer
 
 from model.errors import WeightsError
 from model.images import IMAGENET_MEAN, IMAGENET_STD
-from model.networks.patch_features import PatchFeatures
+from model.networks.frozen_vit import PatchFeatures
 from model.weights import load_state_dict, save_state_dict
 from tasks.weights.features import fetch_backbone
 from tests.tasks.support.checkpoints import save_small_vit, small_swin

@@ -19,9 +19,8 @@ from tasks.segmentation.objects import FoundObject
 from tasks.segmentation.results import formats as formats_module
 from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
 from tasks.segmentation.results.finished import read_any_summary
-from tasks.segmentation.results.formats import add_formats
+from tasks.segmentation.results.formats import add_formats, spreadsheet_text
 from tasks.segmentation.results.relink import footage_of
-from tasks.segmentation.results.tables import spreadsheet_text
 from tests.tasks.support.two_squares import HEIGHT, WIDTH, segmented, write_video
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from model.video import presets
 from model.video.tracking.multi_object import MultiObjectTracking
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.footage import frames as frames_module
 from tasks.footage import identity
 from tasks.prediction.spec import PredictorSpec

@@ -9,7 +9,7 @@ import pytest
 from PIL import ExifTags, Image
 
 from tasks.base.errors import FootageError, InputError
-from tasks.base.object_options import ObjectOptions
+from tasks.base.options import ObjectOptions
 from tasks.footage.frames import DecodeOptions
 from tests.tasks.segmentation.runs.test_segment import read_video
 from tests.tasks.support.moving_square import square_clip

@@ -18,10 +18,10 @@ from model.masks.regions import regions_in
 from model.methods.detector import Detector
 from model.methods.detector_network import FrameDetector
 from model.networks.frozen_vit import FrozenVit
+from model.video.detection import find_from_middle
 from model.video.detector_stream import DetectorStream
 from model.video.familiarity import NEW_CAMERA, UNFAMILIAR, UNTESTED, why_unsuited
 from model.video.footage import temporal_median
-from model.video.local_search import find_from_middle
 from model.video.objects import find_objects
 from model.video.plate import RunningPlate
 from model.weights import load_state_dict
@@ -227,7 +227,7 @@ def test_a_training_whose_last_step_is_skipped_still_knows_its_cameras(dataset, 
 def test_a_training_fails_if_it_cannot_store_the_field(dataset, tmp_path, monkeypatch):
     monkeypatch.setenv("GWM_FEATURES", "auto")
     settings = local_settings(tmp_path)
-    failing = patch("tasks.training.detector.field.load_model", side_effect=WeightsError("no network"))
+    failing = patch("tasks.training.detector.calibration.load_model", side_effect=WeightsError("no network"))
     with failing, pytest.raises(WeightsError, match="no network"):
         train(experiment(2), dataset, None, settings, training_id="blind")
     assert not run_of(settings, "blind").model.exists()
