@@ -3,39 +3,19 @@
 from __future__ import annotations
 
 import ast
-import dataclasses
 import inspect
 import re
 import runpy
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, get_args, get_type_hints
+from typing import Any
 
 import gwm
-from model import video
-from model.video.from_motion import FromMotion
-from tasks import promotion
 
-_PIPELINES = [type(it.pipeline) for it in vars(video.presets).values() if isinstance(it, video.PredictorConfig)]
-_SETTINGS = (
-    FromMotion,
-    *(kind for kind in _PIPELINES if not kind.__name__.startswith("FirstStudent")),
-    video.Sam2Tracking,
-    video.TrackFilter,
-)
 PAGE = Path(__file__).with_suffix(".md")
 _FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
-PREDICTOR = (
-    "VideoPredictor",
-    "PredictorConfig",
-    "Networks",
-    "FramePrediction",
-    "Pipeline",
-    "ChunkResult",
-    "MeasurementCache",
-)
 
 
 def pages() -> dict[Path, str]:
@@ -47,17 +27,9 @@ def pages() -> dict[Path, str]:
 
 def render() -> str:
     """Return the API page."""
-    sections = {
-        "import gwm": [getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first)],
-        "The predictor: model.video": [getattr(video, name) for name in PREDICTOR],
-        "Pipelines and their settings": [
-            each for each in dict.fromkeys(_config_classes(_SETTINGS)) if each is not video.Pipeline
-        ],
-        "The evidence of a decision: tasks.promotion": [promotion.Evidence, promotion.MaskMeasures],
-    }
-    blocks = ["# API reference", "Generated from the docstrings by `python docs/api.py`."]
-    for title, members in sections.items():
-        blocks += [f"## {title}", *(block for member in members for block in _describe(member))]
+    members = (getattr(gwm, name) for name in sorted(gwm.__all__, key=_functions_first))
+    blocks = ["# API reference", "These are the names of `import gwm`. `python docs/api.py` generates this page."]
+    blocks += [block for member in members for block in _describe(member)]
     return "\n\n".join(filter(None, blocks)) + "\n"
 
 
@@ -65,30 +37,17 @@ def _functions_first(name: str) -> tuple[bool, bool, bool]:
     return name.endswith("Error"), name[0].isupper(), name != "segment"
 
 
-def _config_classes(kinds: Iterable[Any]) -> Iterator[type]:
-    for kind in kinds:
-        if isinstance(kind, type) and dataclasses.is_dataclass(kind):
-            yield kind
-            hints = get_type_hints(kind)
-            yield from _config_classes(hints[field.name] for field in dataclasses.fields(kind))
-        else:
-            yield from _config_classes(get_args(kind))
-
-
 def _describe(member: Any) -> Iterator[str]:
     node = ast.parse(textwrap.dedent(inspect.getsource(member))).body[0]
     assert isinstance(node, ast.FunctionDef | ast.ClassDef)
-    yield f"### {node.name}"
+    yield f"## {node.name}"
     if isinstance(node, ast.FunctionDef):
         yield f"`{_signature(node)}`"
     yield _markdown(ast.get_docstring(node))
     if isinstance(node, ast.ClassDef):
-        bases = [base for base in member.__mro__[1:] if dataclasses.is_dataclass(base) and dataclasses.fields(base)]
-        if public := [f"`{base.__name__}`" for base in bases]:
-            yield f"It also has the fields of {', '.join(public)}."
         if rows := list(_field_rows(node)):
             yield "\n".join(["| field | type | default | meaning |", "|---|---|---|---|", *rows])
-        for method in node.body if node.name in (*gwm.__all__, *PREDICTOR) else ():
+        for method in node.body:
             if isinstance(method, ast.FunctionDef) and method.name[0] != "_":
                 yield f"**`{_signature(method)}`**"
                 yield _markdown(ast.get_docstring(method))
@@ -105,7 +64,7 @@ def _field_rows(node: ast.ClassDef) -> Iterator[str]:
     for field, following in pairwise([*node.body, None]):
         if not isinstance(field, ast.AnnAssign) or ast.unparse(field.target).startswith("_"):
             continue
-        if not (kind := ast.unparse(field.annotation)).startswith(("ClassVar", "InitVar")):  # the latter are obsolete
+        if not (kind := ast.unparse(field.annotation)).startswith("ClassVar"):
             default = ast.unparse(field.value) if field.value else ""
             default = _FACTORY.sub(lambda match: match[1] or f"{match[2]}()", default)
             text = ast.literal_eval(following.value) if isinstance(following, ast.Expr) else ""

@@ -37,12 +37,9 @@ def render_commands() -> str:
     root: Any = typer.main.get_command(app)
     blocks = ["# Commands", f"{_GENERATED} These options come before the command:", _parameters(root)]
     group = None
-    for name, command in sorted(root.commands.items(), key=lambda item: item[1].hidden):
-        if (title := "Commands that `gwm --help` omits" if command.hidden else command.rich_help_panel) != group:
+    for name, command in root.commands.items():
+        if (title := command.rich_help_panel) != group:
             blocks.append(f"## {(group := title)}")
-        if command.help.startswith("Deprecated"):
-            blocks += [f"### gwm {name}", _prose(command.help)]
-            continue
         example = command.epilog.removeprefix("Example: ")
         blocks += [f"### gwm {name}", _prose(command.help), f"```bash\n{example}\n```", _parameters(command)]
     return "\n\n".join(filter(None, blocks)) + "\n"
@@ -51,8 +48,6 @@ def render_commands() -> str:
 def _parameters(command: Any) -> str:
     rows = []
     for each in command.params:
-        if getattr(each, "hidden", False):
-            continue
         is_argument = each.param_type_name == "argument"
         name = each.name.upper() if is_argument else ", ".join([*each.opts, *each.secondary_opts])
         is_repeated = each.multiple or each.nargs == -1

@@ -1,4 +1,4 @@
-"""The generated reference is current, and the examples of the method page run."""
+"""The generated reference is current, and the examples for contributors run."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import runpy
 import numpy as np
 from typer.main import get_command
 
+import gwm
 from model.video.predictor import VideoPredictor
 from pipelines.cli import app
 from tests.architecture import LAYERS, ROOT, tracked_files
@@ -20,13 +21,10 @@ def test_the_generated_pages_are_current() -> None:
         assert page.read_text() == text, "run python docs/api.py"
 
 
-def test_the_api_page_has_every_step_and_no_private_field() -> None:
+def test_the_api_page_has_every_public_name_and_no_private_field() -> None:
     page = (ROOT / "docs/api.md").read_text()
-    source = (ROOT / "model/video/pipelines.py").read_text()
-    names = {*re.findall(r"default_factory=(\w+)", source), "Default", "Realtime", "Detection", "Sam2Tracking"}
-    assert names <= set(re.findall(r"^### (\w+)", page, re.MULTILINE))
+    assert set(re.findall(r"^## (\w+)", page, re.MULTILINE)) == set(gwm.__all__)
     assert "| `_" not in page
-    assert "Deprecated" not in page
 
 
 def test_the_settings_page_has_every_variable_of_the_source() -> None:
@@ -38,8 +36,15 @@ def test_the_settings_page_has_every_variable_of_the_source() -> None:
     assert used <= set(re.findall(r"^\| `(\w+)`", (ROOT / "docs/settings.md").read_text(), re.MULTILINE))
 
 
+def test_the_imports_of_the_examples_work() -> None:
+    text = (ROOT / "docs/development.md").read_text()
+    imports = re.findall(r"^from (?:model|tasks)\b.*", text, re.MULTILINE)
+    assert len(imports) > 5
+    exec("\n".join(imports), {})
+
+
 def test_the_example_pipeline_works_as_described(tmp_path) -> None:
-    *_, example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/how-it-works.md").read_text(), re.DOTALL)
+    *_, example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/development.md").read_text(), re.DOTALL)
     (tmp_path / "example.py").write_text(example)
     masks = np.stack(square_clip(4)[1])
     frames = list(np.uint8(255) * masks[..., None].repeat(3, 3))
