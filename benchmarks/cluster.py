@@ -22,7 +22,7 @@ from benchmarks import MissingInput
 from benchmarks.footage import require
 from benchmarks.watch_footage import DATA
 from tasks.synthetic.footage import render_footage
-from tasks.weights.catalogue import THINGS_FEATURES
+from tasks.weights.catalogue import DINOV2_WEIGHTS
 from tasks.weights.fetch import fetch_weights
 from tests import postgres
 from tests.containers import Containers, Started, can_isolate
@@ -149,7 +149,7 @@ def run(folder: Path, *, is_small: bool) -> dict[str, float]:
         weights = None
         home = containers.run("worker", ["sh", "-c", "echo ~gwm"]).strip()
         containers.separate_folders(HOSTS, ("/data", home, tempfile.gettempdir()))
-        dinov2 = fetch_weights(THINGS_FEATURES).path
+        dinov2 = fetch_weights(DINOV2_WEIGHTS).path
         containers.run("worker", ["mkdir", "--parents", "/data/home/weights"], **AS_GWM)
         containers.run("worker", ["install", str(dinov2), "/data/home/weights/dinov2-small.safetensors"])
         if not is_small:

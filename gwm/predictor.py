@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from numpy.typing import ArrayLike
 
-from gwm.clip import Clip
+from gwm.clip import ReadableClip
 from gwm.entry import entry_point
 from gwm.stream import Prediction, Stream
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
     from gwm.request import ClipRequest
-    from tasks.prediction.clips import Clip as Footage
+    from tasks.prediction.clips import ReadableClip as Footage
     from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 
 logger = logging.getLogger("gwm")
@@ -98,7 +98,7 @@ class Predictor:
         min_seconds: float | None = None,
         fps: float | None = None,
         on_progress: Callable[[float], None] | None = None,
-    ) -> Clip:
+    ) -> ReadableClip:
         """Segment one clip into a result folder. The arguments, the result and the errors are those of `segment`."""
         from gwm.request import clip_request
 
@@ -175,7 +175,7 @@ class Predictor:
         if warning := findings.warning(predictor.config.track_filter):
             logger.warning("%s", warning)
 
-    def _segment(self, request: ClipRequest) -> Clip:
+    def _segment(self, request: ClipRequest) -> ReadableClip:
         from tasks.footage.frames import DecodeOptions
         from tasks.segmentation.runs.clip_run import SegmentOptions
         from tasks.segmentation.runs.segment import segment
@@ -192,7 +192,9 @@ class Predictor:
         ).clips
         if card.doubt:
             logger.warning("%s: %s", card.name, card.doubt)
-        return Clip(source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri)
+        return ReadableClip(
+            source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri
+        )
 
 
 def describe(model: str | None, max_pixels: int | None = None, **flags: bool) -> PredictorSpec:

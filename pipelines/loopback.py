@@ -72,7 +72,7 @@ def _single_use_path(token: str) -> str:
     return f"/{hashlib.sha256(token.encode()).hexdigest()}"
 
 
-class Guard:
+class PageGuard:
     """Answers refused requests with 403 and the reason, and adds security headers to all other responses."""
 
     def __init__(self, app: ASGIApp, *, token: str, command: str) -> None:
@@ -128,7 +128,7 @@ def serve(build_app: Callable[[str], ASGIApp], *, port: int, command: str) -> It
     with _listen(port) as listener:
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each short response is delayed by 40 ms
         port = listener.getsockname()[1]
-        app = Guard(build_app(f"/{token}"), token=token, command=command)
+        app = PageGuard(build_app(f"/{token}"), token=token, command=command)
         server = uvicorn.Server(
             uvicorn.Config(app, log_level="warning", access_log=False, lifespan="off", timeout_graceful_shutdown=1)
         )

@@ -51,7 +51,7 @@ class Labels:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Comparison:
+class TrainingOutcome:
     """A model's results against the champion, or else against what the user would run without a model."""
 
     champion: str | None
@@ -152,14 +152,14 @@ def choose_better(run: ResolvedRun, head: TrainingResult, detector: TrainingResu
     return replace(model, training_id=head.training_id, choice=choice.sentence, other_model_uri=other_uri)
 
 
-def score_on_benchmark(model: TrainingResult, benchmark: str | None, root: str | None) -> Comparison | None:
+def score_on_benchmark(model: TrainingResult, benchmark: str | None, root: str | None) -> TrainingOutcome | None:
     """Score a challenger and its champion on a labelled benchmark, each in a task; None without either of these."""
     if not (benchmark and root and model.registered_as and model.reference):
         return None
     if (champion := find_champion(model.registered_as)) is None:
         return None
     own, other = (benchmark_j(each, benchmark, root) for each in (model.reference, champion))
-    return Comparison(champion=champion, benchmark=BenchmarkScores(name=benchmark, challenger=own, champion=other))
+    return TrainingOutcome(champion=champion, benchmark=BenchmarkScores(name=benchmark, challenger=own, champion=other))
 
 
 def benchmark_j(reference: str, benchmark: str, root: str) -> dict[str, float]:
@@ -168,12 +168,14 @@ def benchmark_j(reference: str, benchmark: str, root: str) -> dict[str, float]:
 
 
 @task(**retried(5, 60))
-def compare_with_baseline(run: ResolvedRun, model: TrainingResult, scored: Comparison | None = None) -> Comparison:
+def compare_with_baseline(
+    run: ResolvedRun, model: TrainingResult, scored: TrainingOutcome | None = None
+) -> TrainingOutcome:
     """Compare the model with what the user would otherwise run, without labels, and write its page.
 
     The champion is read only now, because a user may have promoted another version during the training.
     """
-    found = scored or Comparison(champion=find_champion.fn(model.registered_as) if model.registered_as else None)
+    found = scored or TrainingOutcome(champion=find_champion.fn(model.registered_as) if model.registered_as else None)
     if any(pin.uri.startswith("scenes:") for pin in run.datasets):
         return found
     settings = load_settings()
@@ -192,7 +194,7 @@ def compare_with_baseline(run: ResolvedRun, model: TrainingResult, scored: Compa
 
 
 @task(**retried(2, 10))
-def decide_promotion(run: ResolvedRun, model: TrainingResult, comparison: Comparison) -> DecisionRecord | None:
+def decide_promotion(run: ResolvedRun, model: TrainingResult, comparison: TrainingOutcome) -> DecisionRecord | None:
     """Apply the gate to a registered model. Beside a trained champion, only a retraining gets a decision."""
     evidence = comparison.verdict.evidence if comparison.verdict else None
     return apply_decision(run, model.reference, comparison.champion, evidence) if model.reference else None

@@ -16,6 +16,7 @@ from torch import Tensor, nn
 from model.fitting import fit, seeded
 from model.muon import MuonAdamW
 from model.weights import load_state_dict, save_state_dict, sha256_of
+from tasks.storage.location import temporary_beside
 
 logger = logging.getLogger(__name__)
 
@@ -97,8 +98,7 @@ def train_resumably(
 
 def save_network(network: nn.Module, path: Path, provenance: Mapping[str, Any]) -> None:
     """Write the weights in half precision, with ``provenance`` as JSON in the metadata field ``source``."""
-    partial = path.with_name(f".{path.name}.partial")
-    save_state_dict(
-        {name: value.half() for name, value in network.state_dict().items()}, partial, source=json.dumps(provenance)
-    )
-    partial.replace(path)
+    halves = {name: value.half() for name, value in network.state_dict().items()}
+    with temporary_beside(path) as partial:
+        save_state_dict(halves, partial, source=json.dumps(provenance))
+        partial.replace(path)

@@ -189,7 +189,7 @@ def pretrained_weights(request: pytest.FixtureRequest, monkeypatch: pytest.Monke
 @pytest.fixture
 def sam2_weights(pretrained_weights: None) -> Path:
     """The checkpoint of SAM 2 (156 MB)."""
-    from tasks.weights.catalogue import CLICK_WEIGHTS
+    from tasks.weights.catalogue import SAM2_WEIGHTS
     from tasks.weights.fetch import fetch_weights
 
-    return fetch_weights(CLICK_WEIGHTS).path
+    return fetch_weights(SAM2_WEIGHTS).path

@@ -48,7 +48,7 @@ def check(folder: Path) -> None:
     pin = open_dataset(str(folder / "dataset")).pin
     settings = Settings(home=folder / "home", device="auto", ingest_actors=0, train_workers=0)
     experiment = load_experiment("gwm", EXPERIMENTS, ["optimisation.num_steps=2", "optimisation.global_batch_size=2"])
-    devices.usable = lambda device: str(DEVICE)
+    devices.usable_device = lambda device: str(DEVICE)
     with OnDevice():
         label_datasets(experiment, [pin], settings)
         waits.clear()

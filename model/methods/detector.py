@@ -35,7 +35,7 @@ def freeze_statistics(network: nn.Module) -> None:
             layer.eval()
 
 
-# Remembers what a detector's training footage looks like, in a way that takes a millisecond to compare.
+# Remembers what a detector's training footage looks like, as statistics of colour and texture.
 
 NUM_SCENES = 256
 

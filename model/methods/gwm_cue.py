@@ -56,7 +56,7 @@ class GwmCueConfig(GwmConfig):
     """Start from the bundled head, if it has the same backbone and decoder."""
     learns_from_footage: bool = False
     """Also learn from what moves or is quiet outside the teacher's masks, and stay close to the initial head where the
-    footage says nothing. The records of earlier releases lack this key; their models only copy the teacher."""
+    footage says nothing. Without it a head only copies its teacher, as the bundled one does."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -1,4 +1,4 @@
-"""The U-Net that the change network, the real-time student and the mask refiner share."""
+"""The U-Net of the mask refiner, and the layers that the other small networks share."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from torch import Tensor
 from torchvision.models.optical_flow import raft_large, raft_small
 
 from model.errors import InputError
-from model.optical_flow.raft_network import FACTOR, Context, RaftNetwork, volume_bytes
+from model.optical_flow.raft_network import FACTOR, RaftNetwork, SourceContext, volume_bytes
 from model.weights import fit_state_dict, load_state_dict, sha256_of
 
 VARIANTS = {"raft-large": raft_large, "raft-small": raft_small}
@@ -70,7 +70,7 @@ class EncodedFrame:
     features: tuple[Float[Tensor, "1 c _ _"], ...]
     image: Float[Tensor, "1 3 Hp Wp"] | None
     padding: tuple[int, int, int, int]
-    context: Context | None = None
+    context: SourceContext | None = None
 
 
 class RaftEstimator:
@@ -173,7 +173,7 @@ class RaftEstimator:
         contexts = [self._context_of(frame) for frame, _ in pairs]
         return crop_padding(self._network(first, second, contexts, self.num_updates), pairs[0][0].padding)
 
-    def _context_of(self, frame: EncodedFrame) -> Context:
+    def _context_of(self, frame: EncodedFrame) -> SourceContext:
         if frame.context is None:
             assert frame.image is not None
             frame.context = self._network.context(frame.image)

@@ -155,7 +155,7 @@ FACTOR = 8  # output stride of both encoders
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Context:
+class SourceContext:
     """Context of a source frame: the initial hidden state of the ConvGRUs, and the constant terms of their inputs."""
 
     hidden: Float[Tensor, "1 d h w"]
@@ -184,18 +184,18 @@ class RaftNetwork(nn.Module):
         """Return the float32 feature pyramid of an image in -1..1 whose sides are multiples of ``FACTOR``."""
         return pooled_features(self.feature_encoder(self._laid_out(image)))
 
-    def context(self, image: Float[Tensor, "1 3 H W"]) -> Context:
+    def context(self, image: Float[Tensor, "1 3 H W"]) -> SourceContext:
         """Return the context for all pairs that start at this image."""
         # The context encoder outputs both the initial hidden state and the context features (paper, section 3.3).
         both = self.context_encoder(self._laid_out(image))
         hidden, context = both.tensor_split([self.update.hidden_size], dim=1)
-        return Context(hidden=hidden.tanh(), terms=self.update.context_terms(context.relu()))
+        return SourceContext(hidden=hidden.tanh(), terms=self.update.context_terms(context.relu()))
 
     def forward(
         self,
         first: Sequence[tuple[Float[Tensor, "1 c _ _"], ...]],
         second: Sequence[tuple[Float[Tensor, "1 c _ _"], ...]],
-        contexts: Sequence[Context],
+        contexts: Sequence[SourceContext],
         num_updates: int,
     ) -> Float[Tensor, "n 2 H W"]:
         """Return displacements in pixels from each first image to its second, after ``num_updates`` updates.

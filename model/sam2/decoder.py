@@ -13,7 +13,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.sam2.encoder import Features
-from model.sam2.layers import Layers, attend
+from model.sam2.layers import NamedLayers, attend
 
 _Kind = Literal["outside", "inside", "top left", "bottom right"]
 _NUM_HEADS = 8
@@ -47,7 +47,7 @@ class Outlines:
 
 
 def decode(
-    layers: Layers, features: Features, points: Sequence[Point], before: Float[Tensor, "h w"] | None
+    layers: NamedLayers, features: Features, points: Sequence[Point], before: Float[Tensor, "h w"] | None
 ) -> Outlines:
     """Return candidate masks for zero or more points. ``before`` holds the logits of the mask that they correct."""
     decoder = layers / "mask_decoder"
@@ -71,12 +71,12 @@ def decode(
     )
 
 
-def _position_encoding(prompts: Layers, coords: Float[Tensor, "n 2"]) -> Float[Tensor, "n 256"]:
+def _position_encoding(prompts: NamedLayers, coords: Float[Tensor, "n 2"]) -> Float[Tensor, "n 256"]:
     angles = 2 * math.pi * (2 * coords - 1) @ prompts["shared_embedding.positional_embedding"]
     return torch.cat([angles.sin(), angles.cos()], 1)
 
 
-def _points(prompts: Layers, points: Sequence[Point]) -> Float[Tensor, "n 256"]:
+def _points(prompts: NamedLayers, points: Sequence[Point]) -> Float[Tensor, "n 256"]:
     nothing = prompts["not_a_point_embed.weight"]
     if not points:
         return nothing.repeat(2, 1)
@@ -84,7 +84,7 @@ def _points(prompts: Layers, points: Sequence[Point]) -> Float[Tensor, "n 256"]:
     return torch.cat([_position_encoding(prompts, kinds.new_tensor([point[:2] for point in points])) + kinds, nothing])
 
 
-def _mask(prompts: Layers, logits: Float[Tensor, "H W"]) -> Float[Tensor, "h w 256"]:
+def _mask(prompts: NamedLayers, logits: Float[Tensor, "H W"]) -> Float[Tensor, "h w 256"]:
     layers = prompts / "mask_embed"
     x = logits[..., None]
     for number in (1, 2):
@@ -93,7 +93,7 @@ def _mask(prompts: Layers, logits: Float[Tensor, "H W"]) -> Float[Tensor, "h w 2
 
 
 def _two_way_transformer(
-    layers: Layers, queries: Float[Tensor, "n c"], cells: Float[Tensor, "m c"], places: Float[Tensor, "m c"]
+    layers: NamedLayers, queries: Float[Tensor, "n c"], cells: Float[Tensor, "m c"], places: Float[Tensor, "m c"]
 ) -> tuple[Float[Tensor, "n c"], Float[Tensor, "m c"]]:
     """Apply the two-way transformer, in which prompt tokens and image patches attend to each other."""
     x = queries
@@ -111,7 +111,7 @@ def _two_way_transformer(
     return layers.norm("layer_norm_final_attn", x), cells
 
 
-def _attend(layers: Layers, query: Tensor, key: Tensor, value: Tensor) -> Tensor:
+def _attend(layers: NamedLayers, query: Tensor, key: Tensor, value: Tensor) -> Tensor:
     query = layers.linear("q_proj", query)
     key = layers.linear("k_proj", key)
     value = layers.linear("v_proj", value)

@@ -21,7 +21,7 @@ _SQUARE = np.ones((3, 3), np.uint8)
 
 
 @dataclass(frozen=True, eq=False)
-class Proposals:
+class FrameProposals:
     """What was found in one frame: disjoint ``objects``, the ``instances`` that single points gave, and the prompt."""
 
     objects: Sequence[Candidate]
@@ -61,7 +61,7 @@ class ObjectDiscovery:
     box_trust: float = 0.85
     """Factor on the trust in a frame with a mask from a box, which may have cut a part off."""
 
-    def propose(self, embedding: Embedding, image: Image, ids: Ids) -> Proposals:
+    def propose(self, embedding: Embedding, image: Image, ids: Ids) -> FrameProposals:
         """Return the objects of a frame, given its label-free id map."""
         ids = embedding.roi.paste(embedding.roi.crop(ids), embedding.size)
         foreground = ids > 0
@@ -76,11 +76,13 @@ class ObjectDiscovery:
             parts = [each for each in instances if _inside(each.mask, group | whole.mask) > self.min_support]
             objects += self._split(embedding, self._completed(whole, pointed), parts, edges)
         instances = [each for each in instances if not self._is_diffuse(each.mask, instances, edges)]
-        return Proposals(
+        return FrameProposals(
             self._disjoint((each for each in objects if area(each.mask) > least), nothing), instances, foreground
         )
 
-    def choose(self, proposals: Mapping[int, Proposals], tracked: Mapping[int, Mask]) -> tuple[int, list[Candidate]]:
+    def choose(
+        self, proposals: Mapping[int, FrameProposals], tracked: Mapping[int, Mask]
+    ) -> tuple[int, list[Candidate]]:
         """Return the best frame to start tracks in, and its objects that are not ``tracked`` yet, largest first.
 
         The frame has as many new objects as at least two frames have, so that one false split does not count.
@@ -100,7 +102,7 @@ class ObjectDiscovery:
         best = max((frame for frame in new if len(new[frame]) == count), key=trust)
         return best, new[best]
 
-    def _untracked(self, proposals: Proposals, tracked: Mask | None) -> list[Candidate]:
+    def _untracked(self, proposals: FrameProposals, tracked: Mask | None) -> list[Candidate]:
         if tracked is None:
             return list(proposals.objects)
         found = (*proposals.objects, *proposals.instances)

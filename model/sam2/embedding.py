@@ -29,7 +29,7 @@ _CONFIDENT_LOGIT = 2.0
 
 
 @dataclass(kw_only=True, eq=False)
-class Track:
+class PromptedTrack:
     """An object on its way through the keyframes, in one direction of time.
 
     Attributes:
@@ -121,12 +121,12 @@ class Embedding:
         soft = F.interpolate(found.logits[None, None], _INPUT_SIZE, mode="bilinear")[0, 0].sigmoid()
         return self.network.remember(self.features, soft * (1 - self._soft_mask(hidden, _INPUT_SIZE)), found.pointer)
 
-    def find(self, track: Track) -> Candidate | None:
+    def find(self, track: PromptedTrack) -> Candidate | None:
         """Search for a tracked object by its memories; return None if it is absent."""
         output = self.network.find(self.features, [track.prompted], track.recent)
         return self._candidate(output, 1 + int(output.quality[1:].argmax())) if output.presence > 0 else None
 
-    def find_mask(self, track: Track, prior: Mask, prior_logit: float) -> Mask | None:
+    def find_mask(self, track: PromptedTrack, prior: Mask, prior_logit: float) -> Mask | None:
         """Return the mask of a tracked object, biased by ``prior_logit`` towards ``prior``; None if it is absent."""
         if (found := self.find(track)) is None:
             return None

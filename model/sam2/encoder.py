@@ -10,7 +10,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.images import IMAGENET_MEAN, IMAGENET_STD
-from model.sam2.layers import Layers, attend
+from model.sam2.layers import NamedLayers, attend
 
 _WINDOWS = (8, 8, 4, 4, 14, 0, 14, 0, 14, 0, 14, 7)  # side within which each block attends; 0: the whole map
 _STAGE_ENDS = (0, 2, 9, 11)
@@ -28,7 +28,7 @@ class Features:
     coarse: Float[Tensor, "_ _ 256"]
 
 
-def encode(layers: Layers, image: UInt8[Tensor, "H W 3"]) -> Features:
+def encode(layers: NamedLayers, image: UInt8[Tensor, "H W 3"]) -> Features:
     """Return the features of an RGB image whose sides are multiples of 32."""
     trunk = layers / "vision_encoder.backbone"
     x = image.float()
@@ -44,7 +44,7 @@ def encode(layers: Layers, image: UInt8[Tensor, "H W 3"]) -> Features:
     return Features(fine, middle, coarse + coarsest.repeat_interleave(2, 0).repeat_interleave(2, 1))
 
 
-def _project(layers: Layers, x: Float[Tensor, "H W c"], stage: int) -> Float[Tensor, "H W d"]:
+def _project(layers: NamedLayers, x: Float[Tensor, "H W c"], stage: int) -> Float[Tensor, "H W d"]:
     """Project a stage's output for the decoder. Two linear layers are fused to avoid a wide intermediate map."""
     first = f"vision_encoder.neck.convs.{3 - stage}"
     second = f"mask_decoder.conv_s{stage}"
@@ -54,7 +54,7 @@ def _project(layers: Layers, x: Float[Tensor, "H W c"], stage: int) -> Float[Ten
     return F.linear(x, weight, layers.linear(second, layers[f"{first}.bias"]))
 
 
-def _block(layers: Layers, x: Float[Tensor, "H W c"], window: int) -> Float[Tensor, "h w d"]:
+def _block(layers: NamedLayers, x: Float[Tensor, "H W c"], window: int) -> Float[Tensor, "h w d"]:
     """Apply a block to a few rows of windows at a time, which takes little memory."""
     if not window:
         return _rows(layers, x, (x.shape[0], x.shape[1]))
@@ -62,12 +62,12 @@ def _block(layers: Layers, x: Float[Tensor, "H W c"], window: int) -> Float[Tens
     return torch.cat([_rows(layers, rows, (window, window)) for rows in x.split(at_once)])
 
 
-def _rows(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
+def _rows(layers: NamedLayers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
     x = _attended(layers, x, window)
     return x + layers.mlp("mlp", layers.norm("layer_norm2", x, _EPS), torch.ops.aten.gelu_)
 
 
-def _attended(layers: Layers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
+def _attended(layers: NamedLayers, x: Float[Tensor, "H W c"], window: tuple[int, int]) -> Float[Tensor, "h w d"]:
     normed = layers.norm("layer_norm1", x, _EPS)
     padded = F.pad(normed, (0, 0, 0, -x.shape[1] % window[1], 0, -x.shape[0] % window[0]))
     windows = padded.unflatten(1, (-1, window[1])).unflatten(0, (-1, window[0])).transpose(1, 2)

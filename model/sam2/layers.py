@@ -14,15 +14,15 @@ from torch.nn import functional as F
 
 
 @dataclass(frozen=True)
-class Layers:
+class NamedLayers:
     """The weights whose names begin with ``prefix``; ``layers / "name"`` selects a submodule."""
 
     state: Mapping[str, Tensor]
     on_step: Callable[[], None]
     prefix: str = ""
 
-    def __truediv__(self, name: str) -> Layers:
-        return Layers(self.state, self.on_step, f"{self.prefix}{name}.")
+    def __truediv__(self, name: str) -> NamedLayers:
+        return NamedLayers(self.state, self.on_step, f"{self.prefix}{name}.")
 
     def __getitem__(self, name: str) -> Tensor:
         self.on_step()

@@ -12,7 +12,7 @@ from jaxtyping import Complex, Float
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.sam2.layers import Layers, attend
+from model.sam2.layers import NamedLayers, attend
 
 _EPS = 1e-6
 _LONGEST_WAVE = 10_000
@@ -27,7 +27,9 @@ class Memory:
     pointer: Float[Tensor, 256]
 
 
-def memorise(layers: Layers, coarse: Float[Tensor, "h w 256"], mask: Float[Tensor, "H W"]) -> Float[Tensor, "h w 64"]:
+def memorise(
+    layers: NamedLayers, coarse: Float[Tensor, "h w 256"], mask: Float[Tensor, "H W"]
+) -> Float[Tensor, "h w 64"]:
     """Encode image features and a full-resolution mask in 0..1 as memory features."""
     layers = layers / "memory_encoder"
     x = 20 * mask[..., None] - 10
@@ -43,7 +45,7 @@ def memorise(layers: Layers, coarse: Float[Tensor, "h w 256"], mask: Float[Tenso
 
 
 def recall(
-    layers: Layers, coarse: Float[Tensor, "h w 256"], given: Sequence[Memory], recent: Sequence[Memory]
+    layers: NamedLayers, coarse: Float[Tensor, "h w 256"], given: Sequence[Memory], recent: Sequence[Memory]
 ) -> Float[Tensor, "h w 256"]:
     """Condition features on memories: ``given`` of prompted frames, ``recent`` of up to six frames, latest first."""
     size = (coarse.shape[0], coarse.shape[1])
@@ -70,7 +72,7 @@ def recall(
 
 
 def _bank(
-    layers: Layers, given: Sequence[Memory], recent: Sequence[Memory]
+    layers: NamedLayers, given: Sequence[Memory], recent: Sequence[Memory]
 ) -> tuple[Float[Tensor, "n 64"], Float[Tensor, "n 64"]]:
     """Return the memory bank's values (patches, then pointers) and keys (values plus position and time encodings)."""
     cells = torch.stack([each.cells for each in (*recent, *given)])

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from model.sam2.decoder import Outlines, Point, decode
 from model.sam2.encoder import Features, encode
-from model.sam2.layers import Layers
+from model.sam2.layers import NamedLayers
 from model.sam2.memory import Memory, memorise, recall
 
 
@@ -19,7 +19,7 @@ class Sam2:
 
     def __init__(self, state: Mapping[str, Tensor], on_step: Callable[[], None] = lambda: None) -> None:
         """``state`` holds the weights of ``facebook/sam2.1-hiera-tiny`` in any precision; computation is in float32."""
-        self._layers = Layers(state, on_step)
+        self._layers = NamedLayers(state, on_step)
         self.device = state["no_memory_embedding"].device
 
     def pausing(self, wait: Callable[[], None]) -> Sam2:

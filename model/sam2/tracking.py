@@ -9,7 +9,7 @@ import numpy as np
 
 from model.masks.roi import Roi, padded_roi
 from model.masks.shapes import Ids, Image, Mask, area
-from model.sam2.embedding import Candidate, Embedding, Track
+from model.sam2.embedding import Candidate, Embedding, PromptedTrack
 from model.sam2.network import Sam2
 
 _MAX_MISSES = 5  # consecutive keyframes without the object, after which its track ends
@@ -35,7 +35,7 @@ class KeyframeTracker:
     num_searches: int = 0
     _embeddings: dict[int, Embedding] = field(default_factory=dict)
 
-    def embedding(self, frame: int, tracks: Sequence[Track] = ()) -> Embedding:
+    def embedding(self, frame: int, tracks: Sequence[PromptedTrack] = ()) -> Embedding:
         """Return a frame's embedding. It is cached, unless its ROI has to be widened for the masks of ``tracks``."""
         known = self._embeddings.get(frame)
         roi = narrow = known.roi if known else self.roi(frame)
@@ -48,15 +48,15 @@ class KeyframeTracker:
             self.ids[frame] = np.zeros(self._embeddings[frame].size, np.uint16)
         return self._embeddings[frame]
 
-    def start(self, frame: int, found: Candidate, number: int) -> Track:
+    def start(self, frame: int, found: Candidate, number: int) -> PromptedTrack:
         """Enter an object in the frame in which it was discovered, and return its track."""
         embedding = self.embedding(frame)
         self._claim(frame, found.mask, number)
         memory = embedding.encode_memory(found.mask)
         is_cut_off = found.roi.truncates(found.mask)
-        return Track(number=number, prompted=memory, mask=found.mask, is_cut_off=is_cut_off)
+        return PromptedTrack(number=number, prompted=memory, mask=found.mask, is_cut_off=is_cut_off)
 
-    def follow(self, tracks: Sequence[Track], frames: Sequence[int]) -> list[Track]:
+    def follow(self, tracks: Sequence[PromptedTrack], frames: Sequence[int]) -> list[PromptedTrack]:
         """Advance tracks through keyframes in the given order, and return those that have not ended."""
         alive = list(tracks)
         for frame in frames:

@@ -58,6 +58,16 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
     return Background(plate=plate, spread=quantile(deviations, _SPREAD_QUANTILE), support=support)
 
 
+def temporal_median(images: Sequence[np.ndarray]) -> np.ndarray:
+    """Return the median of a few images by half of a bubble sort, which is many times as fast as ``np.median``."""
+    ordered = list(images)
+    for end in range(len(ordered) - 1, len(ordered) // 2 - 1, -1):
+        for index in range(end):
+            first, second = ordered[index : index + 2]
+            ordered[index : index + 2] = np.minimum(first, second), np.maximum(first, second)
+    return ordered[len(ordered) // 2]
+
+
 def is_featureless(
     samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = EVEN_LEVELS, max_spread: float = 16.0
 ) -> bool:

@@ -15,7 +15,7 @@ from jaxtyping import Bool, Float
 
 from model.masks.resize import resize_area, resize_linear, resize_nearest
 from model.masks.shapes import Image
-from model.video.background import evenly_spaced
+from model.video.background import evenly_spaced, temporal_median
 from model.video.camera import CameraEstimation, CameraMotion, Stretch
 from model.video.foreground import ForegroundDetection
 from model.video.registration import register, travels
@@ -68,12 +68,12 @@ class _Plate:
     """
 
     def __init__(self, samples: Sequence[_Levels], misalignment_px: float) -> None:
-        self._median = _temporal_median(samples)
+        self._median = temporal_median(samples)
         residuals = np.stack([self._residual(each) for each in samples])
         directions = residuals[:, ::3, ::3].reshape(-1, 3)
         directions = directions / (np.linalg.norm(directions, axis=1, keepdims=True) + 1e-3)
         self._axes = np.linalg.eigh(directions.T @ directions)[1].T
-        usual = _temporal_median([np.abs(cv2.transform(each, self._axes)) for each in residuals])
+        usual = temporal_median([np.abs(cv2.transform(each, self._axes)) for each in residuals])
         rotated = cv2.transform(self._median, self._axes)
         slopes = np.hypot(*(cv2.Sobel(rotated, -1, *orders, scale=1 / 8) for orders in ((1, 0), (0, 1))))
         misalignment = np.float32(misalignment_px) * slopes
@@ -148,10 +148,6 @@ class _StretchChanges:
     def _read(self, position: int) -> _Levels:
         image = self._stretch.images[position].astype(np.float32)
         return np.asarray(cv2.GaussianBlur(resize_area(image, (len(image) // 2, image.shape[1] // 2)), (0, 0), 1))
-
-
-def _temporal_median(samples: Sequence[_Levels]) -> _Levels:
-    return np.asarray(np.sort(np.stack(samples, -1))[..., len(samples) // 2].copy())
 
 
 def _local_median(values: _Levels) -> _Levels:

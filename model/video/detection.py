@@ -27,7 +27,16 @@ from model.video.batching import batch_size, batches, in_parallel, on_device, us
 from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
 from model.video.familiarity import UNTESTED, why_unsuited
 from model.video.footage import Footage
-from model.video.objects import Found, as_detections, find_objects, painted, read_output, scores_of, track_score, within
+from model.video.objects import (
+    DetectorOutput,
+    as_detections,
+    find_objects,
+    painted,
+    read_output,
+    scores_of,
+    track_score,
+    within,
+)
 from model.video.spool import ObjectSpool, ProbabilitySpool
 from model.video.tracking.detection import Detections
 from model.video.tracking.identities import ChunkTracks
@@ -42,7 +51,7 @@ _SURE_SCORE = 0.4  # a weaker detection often vanishes anyway
 _NO_OBJECT = -20.0  # a logit
 
 
-def find_from_middle(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -> list[Found]:
+def find_from_middle(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -> list[DetectorOutput]:
     """Search the middle one of consecutive frames, each with its plate, and follow its objects in both directions.
 
     A frame in which an object is lost is searched too, because the object may be fast.
@@ -58,12 +67,12 @@ def find_from_middle(network: FrameDetector, pairs: Sequence[tuple[Image, Image]
 
 
 @torch.inference_mode()
-def _find_near(network: FrameDetector, pair: tuple[Image, Image], boxes: Boxes) -> Found:
+def _find_near(network: FrameDetector, pair: tuple[Image, Image], boxes: Boxes) -> DetectorOutput:
     """Run the network on a frame without the rows and columns that are far from all boxes."""
     height, width = pair[0].shape[:2]
     probability = np.zeros((height, width), np.float32)
     if not len(boxes):
-        return Found(probability, boxes, np.zeros(0))
+        return DetectorOutput(probability, boxes, np.zeros(0))
     rows = _lines_near(boxes[:, 1::2], height)
     columns = _lines_near(boxes[:, ::2], width)
     image, plate = (torch.from_numpy(each.take(rows, 0).take(columns, 1))[None] for each in pair)

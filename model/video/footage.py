@@ -11,7 +11,7 @@ from jaxtyping import Float
 from model.masks.resize import resize_fast
 from model.masks.shapes import Image
 from model.methods.detector import working_size
-from model.video.background import IDENTITY, evenly_spaced, match_exposure, warp_affine
+from model.video.background import IDENTITY, evenly_spaced, match_exposure, temporal_median, warp_affine
 from model.video.camera import CameraEstimation, Stretch, Transform, relative
 from model.video.foreground import ForegroundDetection
 from model.video.registration import CameraStep, Shift
@@ -91,13 +91,3 @@ def zoomed_shift(shift: Shift, zoom: Float[np.ndarray, " 2"]) -> Shift:
         return np.asarray(shift * zoom)
     factors = np.append(zoom, 1)
     return shift._replace(homography=shift.homography * factors[:, None] / factors)
-
-
-def temporal_median(images: Iterable[Image]) -> Image:
-    """Return the median of a few images by half of a bubble sort, which is many times as fast as ``np.median``."""
-    ordered = list(images)
-    for end in range(len(ordered) - 1, len(ordered) // 2 - 1, -1):
-        for index in range(end):
-            first, second = ordered[index : index + 2]
-            ordered[index : index + 2] = np.minimum(first, second), np.maximum(first, second)
-    return ordered[len(ordered) // 2]

@@ -22,7 +22,7 @@ from model.networks.foreground_network import (
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, relative
 from model.video.follower import CameraFollower
-from model.video.plate import SETTLED_FRAMES, RunningPlate, Window
+from model.video.plate import SETTLED_FRAMES, RunningPlate, Slices
 from model.video.registration import CameraStep, shift_at
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
@@ -32,7 +32,7 @@ _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pix
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Detection:
+class FrameForeground:
     """The foreground of one frame, at the working resolution."""
 
     probability: Float[np.ndarray, "H W"]
@@ -111,7 +111,7 @@ class ForegroundDetector:
         seconds: float,
         prior: Float[np.ndarray, "H W"] | None = None,
         step: CameraStep | None = None,
-    ) -> Detection:
+    ) -> FrameForeground:
         """Segment the next frame, which has the working size and was taken ``seconds`` after the last one.
 
         The first frame has no foreground. ``prior`` is the foreground according to other cues, and ``step`` the
@@ -131,7 +131,7 @@ class ForegroundDetector:
         probability, stale, cells = self._run_network(plate, prior, self._tiles(plate, prior, seconds), is_hazy)
         plate.update(probability, stale, seconds)
         self._maintain(plate, seconds)
-        return Detection(
+        return FrameForeground(
             probability=warp_affine(probability, transform),
             shift_px=shift_at(np.array(image.shape[1::-1]) / 2, shift),
             step=shift if isinstance(shift, CameraStep) else None,
@@ -155,13 +155,13 @@ class ForegroundDetector:
         back = relative(self._follower.stabiliser.update(first), IDENTITY)
         plate.resume_at(warp_affine(first, back, background.plate))
 
-    def _start(self, image: Image, seconds: float) -> Detection:
+    def _start(self, image: Image, seconds: float) -> FrameForeground:
         self._plate = RunningPlate(image)
         self._follower = CameraFollower(self._plate, image, self._camera)
         nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
         self._plate.update(nothing, nothing, seconds)
         self._unchecked_seconds = self._unsearched_seconds = 0.0
-        return Detection(probability=nothing, shift_px=np.zeros(2))
+        return FrameForeground(probability=nothing, shift_px=np.zeros(2))
 
     def _maintain(self, plate: RunningPlate, seconds: float) -> None:
         """Once per second, absorb what has rested for too long, and renew the reference of the registration."""
@@ -225,7 +225,7 @@ def is_hazy(image: Image) -> bool:
     return RunningPlate(ForegroundDetection().resize(image)).is_hazy
 
 
-def windows_around(tiles: Bool[np.ndarray, "rows columns"]) -> list[Window]:
+def windows_around(tiles: Bool[np.ndarray, "rows columns"]) -> list[Slices]:
     """Return disjoint windows, in pixels, that cover these tiles of ``SIZE_MULTIPLE`` pixels with a margin."""
     covered = cv2.dilate(tiles.view(np.uint8), _MARGIN_TILES)
     step = _WINDOW_STEP_PX // SIZE_MULTIPLE

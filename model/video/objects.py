@@ -29,7 +29,7 @@ _PAD = 0.1  # of its sides, by which a mask may exceed its box
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
 
-class Found(NamedTuple):
+class DetectorOutput(NamedTuple):
     """The output of a detector for one frame. The boxes are sorted by their scores."""
 
     probability: Float[np.ndarray, "H W"]
@@ -38,14 +38,14 @@ class Found(NamedTuple):
 
 
 @torch.inference_mode()
-def find_objects(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -> list[Found]:
+def find_objects(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -> list[DetectorOutput]:
     """Run the network once on frames of one size, each with its plate."""
     device = network.detector_head.weight.device
     found = network.find(*(torch.from_numpy(np.stack(each)).to(device) for each in zip(*pairs, strict=True)))
     return list(map(read_output, found.logits.sigmoid().cpu(), found.cells.cpu()))
 
 
-def read_output(probability: Float[torch.Tensor, "H W"], cells: Float[torch.Tensor, "6 h w"]) -> Found:
+def read_output(probability: Float[torch.Tensor, "H W"], cells: Float[torch.Tensor, "6 h w"]) -> DetectorOutput:
     """Decode the boxes of a frame, without those that are weak or show a part of another."""
     heat, votes = decode_boxes(instances_in(cells))
     heat = np.sqrt(heat)
@@ -56,10 +56,10 @@ def read_output(probability: Float[torch.Tensor, "H W"], cells: Float[torch.Tens
     areas = box_areas(boxes)
     is_part = np.triu(intersections(boxes, boxes) > _PART * np.minimum(areas[:, None], areas), 1).any(0)
     is_kept = ~is_part & (boxes[:, 2:] - boxes[:, :2] >= 1).all(1)
-    return Found(probability.numpy(), boxes[is_kept].astype(float), scores[is_kept].astype(float))
+    return DetectorOutput(probability.numpy(), boxes[is_kept].astype(float), scores[is_kept].astype(float))
 
 
-def as_detections(image: Image, found: Found) -> Detections:
+def as_detections(image: Image, found: DetectorOutput) -> Detections:
     """Return the input of the tracker. Each box is a part of its own, whatever the foreground there."""
     corners = np.hstack([np.floor(found.boxes[:, :2]), np.ceil(found.boxes[:, 2:])]).astype(int).tolist()
     return Detections(

@@ -67,10 +67,10 @@ def in_one_light(
 
 # A causal background model in constant memory, and the input that ``ForegroundNetwork`` gets from it.
 
-Window = tuple[slice, slice]
+Slices = tuple[slice, slice]
 """Rows and columns of a frame."""
 
-WHOLE: Window = (slice(None), slice(None))
+WHOLE: Slices = (slice(None), slice(None))
 
 SETTLED_FRAMES = 60
 """The weight of a plate that no longer needs every frame, such as that of a whole clip."""
@@ -151,7 +151,7 @@ class RunningPlate:
         self.deviation = np.abs(self.difference).max(0)
 
     def features(
-        self, prior: Float[np.ndarray, "h w"] | None = None, window: Window = WHOLE, with_error: bool = True
+        self, prior: Float[np.ndarray, "h w"] | None = None, window: Slices = WHOLE, with_error: bool = True
     ) -> Float[np.ndarray, "rows columns c"]:
         """Return the network's input within ``window``. ``prior`` is the foreground according to other cues.
 
@@ -168,7 +168,7 @@ class RunningPlate:
         return out
 
     def _planes(
-        self, prior: Float[np.ndarray, "h w"] | None, window: Window, with_error: bool
+        self, prior: Float[np.ndarray, "h w"] | None, window: Slices, with_error: bool
     ) -> Float[np.ndarray, "c rows columns"]:
         planes = (..., *window)
         grey = self._grey[window]

@@ -14,7 +14,7 @@ from model.video.cache import cached, fingerprint
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.chunk import Chunk, ChunkMasks, Networks, Observer
 from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
-from model.video.cues.motion import Motion, MotionSegmentation
+from model.video.cues.motion import MotionSegmentation, MovingPixels
 from model.video.flow import ChunkFlow, FlowConfig, flow_fails
 from model.video.registration import MIN_TRAVEL
 from model.video.spool import FrameSpool
@@ -66,7 +66,7 @@ class Scene:
     """The frames that were measured: all of them, or the samples."""
     whole: Chunk
     """All frames."""
-    motion: Motion
+    motion: MovingPixels
     first_subtraction: ChunkMasks | None = None
     """What background subtraction finds without a prior; None if it does not apply."""
     can_follow: bool = False
@@ -136,7 +136,7 @@ class Measurement:
             return flow, found.masks, found.is_strong
 
         flow, masks, is_strong = cached(networks.cache, (chunk.key, "motion"), segment_motion)
-        motion = Motion(masks=masks, is_strong=is_strong)
+        motion = MovingPixels(masks=masks, is_strong=is_strong)
         chunk = replace(chunk, flow=flow)
         first = None
         if networks.foreground and self._has_plate(chunk):

@@ -15,7 +15,7 @@ from model.networks.foreground_network import ForegroundNetwork
 from model.networks.instance_network import InstanceNetwork
 from model.threads import prefetched
 from model.video.camera import CameraEstimation
-from model.video.foreground import Detection, ForegroundDetection, ForegroundDetector
+from model.video.foreground import ForegroundDetection, ForegroundDetector, FrameForeground
 from model.video.tracking.detection import detect
 from model.video.tracking.tracker import Tracker, TrackerConfig
 
@@ -126,12 +126,12 @@ class Stream:
         with prefetched((self._segment(image, seconds) for image in images), _FRAMES_AHEAD) as frames:
             yield from starmap(self._track, frames)
 
-    def _segment(self, image: Image, seconds: float | None) -> tuple[Image, Detection, float]:
+    def _segment(self, image: Image, seconds: float | None) -> tuple[Image, FrameForeground, float]:
         small = self._config.detection.resize(image)
         seconds = seconds or 1 / self._frame_rate
         return small, self._detector.update(small, seconds), seconds
 
-    def _track(self, small: Image, found: Detection, seconds: float) -> StreamFrame:
+    def _track(self, small: Image, found: FrameForeground, seconds: float) -> StreamFrame:
         if small.shape[:2] != self._size:
             self._tracker = Tracker(self._config.tracker)
             self._size = small.shape[:2]
@@ -159,7 +159,7 @@ class Stream:
         )
 
 
-def _is_object(region: Region, travel_px: float, found: Detection) -> bool:
+def _is_object(region: Region, travel_px: float, found: FrameForeground) -> bool:
     """Return whether a track gets an id, given its region in this frame and how far it has moved."""
     if found.is_camera_moving:
         return travel_px >= _MIN_FOLLOWED_TRAVEL_PX

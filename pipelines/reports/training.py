@@ -9,7 +9,7 @@ from prefect import task
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.progress import publish_facts
 from pipelines.runtime.retries import retried
-from pipelines.training_steps import Comparison, Labels
+from pipelines.training_steps import Labels, TrainingOutcome
 from tasks.promotion.ledger import can_register_baseline
 from tasks.promotion.record import DecisionRecord
 from tasks.training.driver.train import TrainingResult
@@ -17,7 +17,7 @@ from tasks.training.driver.train import TrainingResult
 
 @task(**retried(2, 10))
 def report_training(
-    labels: Labels, model: TrainingResult, comparison: Comparison, decision: DecisionRecord | None
+    labels: Labels, model: TrainingResult, comparison: TrainingOutcome, decision: DecisionRecord | None
 ) -> dict[str, Any]:
     """Publish and return the result of ``train-gwm`` or ``refine-model``."""
     result = describe_training(labels, model, comparison) | {"decision": describe_decision(decision)}
@@ -25,7 +25,9 @@ def report_training(
     return result
 
 
-def describe_training(labels: Labels, model: TrainingResult, comparison: Comparison | None = None) -> dict[str, Any]:
+def describe_training(
+    labels: Labels, model: TrainingResult, comparison: TrainingOutcome | None = None
+) -> dict[str, Any]:
     """Return the results of these steps as plain values."""
     verdict = comparison and comparison.verdict
     return {
@@ -49,7 +51,7 @@ def describe_training(labels: Labels, model: TrainingResult, comparison: Compari
 
 
 def describe_retraining(
-    labels: Labels, model: TrainingResult, comparison: Comparison, decision: DecisionRecord, cause: str
+    labels: Labels, model: TrainingResult, comparison: TrainingOutcome, decision: DecisionRecord, cause: str
 ) -> dict[str, Any]:
     """Return what became of a challenger. Its page is that in MLflow, because the training's folder is deleted."""
     assert comparison.verdict is not None

@@ -28,7 +28,7 @@ from tasks.compute.allocation import num_cpus, total_memory
 from tasks.compute.devices import gpu_problem
 from tasks.decoding.session import confinement
 from tasks.storage.location import location, prove_writable, require_atomic_create
-from tasks.weights.catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS, THINGS_FEATURES, web_address
+from tasks.weights.catalogue import DINOV2_WEIGHTS, NAMED_WEIGHTS, SAM2_WEIGHTS, web_address
 from tasks.weights.fetch import cached_file, fetch_weights
 
 Status = Literal["ok", "warn", "fail"]
@@ -133,10 +133,10 @@ def _weights(settings: Settings, offline: bool) -> list[Finding]:
     """Check the weights that the default commands download; ``gwm weights`` lists the optional ones."""
     wanted = {}
     if settings.features != "none":
-        wanted[THINGS_FEATURES] = "gwm segment has no objectness prior, and gives coarser masks"
+        wanted[DINOV2_WEIGHTS] = "gwm segment has no objectness prior, and gives coarser masks"
         if settings.clicks == "sam2":
-            wanted[CLICK_WEIGHTS] = "gwm review needs GWM_CLICKS=label-free"
-    unused = [name for name in (THINGS_FEATURES, CLICK_WEIGHTS) if name not in wanted]
+            wanted[SAM2_WEIGHTS] = "gwm review needs GWM_CLICKS=label-free"
+    unused = [name for name in (DINOV2_WEIGHTS, SAM2_WEIGHTS) if name not in wanted]
     return [
         *(_weights_file(name, settings.weights_path, offline, otherwise) for name, otherwise in wanted.items()),
         *(Finding("weights", name, "ok", "not needed with these GWM_FEATURES and GWM_CLICKS") for name in unused),

@@ -37,7 +37,7 @@ def default_preset(settings: Settings, method: MethodName = "gwm") -> str:
         WeightsError: if the download fails. A fallback would decide the preset of all later retrainings.
     """
     from tasks.compute.devices import select_device  # torch takes seconds to import
-    from tasks.weights.catalogue import THINGS_FEATURES
+    from tasks.weights.catalogue import DINOV2_WEIGHTS
     from tasks.weights.fetch import fetch_weights
 
     presets = _PRESETS[method]
@@ -46,7 +46,7 @@ def default_preset(settings: Settings, method: MethodName = "gwm") -> str:
     if settings.features == "none":
         return presets.without_features
     try:
-        fetch_weights(THINGS_FEATURES, cache=settings.weights_path)
+        fetch_weights(DINOV2_WEIGHTS, cache=settings.weights_path)
     except WeightsError as error:
         raise WeightsError(f"{error}; or set GWM_FEATURES=none to train a far less accurate model") from error
     return presets.on_dinov2

@@ -25,10 +25,10 @@ def select_device(settings: Settings) -> str:
     """
     if settings.device == "cuda" and (fault := gpu_problem()) and not (settings.ray_address and fault == _NO_GPU):
         raise ConfigError(f"GWM_DEVICE=cuda, but {fault}; use auto or cpu")
-    return "cpu" if settings.device == "cpu" else usable("cuda")
+    return "cpu" if settings.device == "cpu" else usable_device("cuda")
 
 
-def usable(device: str) -> str:
+def usable_device(device: str) -> str:
     """Return ``device``, or ``cpu`` if it is a GPU that torch cannot use; the reason is logged once."""
     if device == "cpu" or not (fault := gpu_problem()):
         return device

@@ -22,9 +22,7 @@ from jaxtyping import UInt8
 from tasks.base.errors import DatasetError
 from tasks.base.release import refuse_newer
 from tasks.dataset.damage import ARCHIVE_ERRORS, is_whole_archive
-from tasks.dataset.windows import (
-    Window,  # its place in earlier releases
-)
+from tasks.dataset.windows import Window
 from tasks.storage.location import Location, location
 from tasks.storage.retries import with_retries
 

@@ -22,7 +22,7 @@ _MEMORY = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": st
 _KEPT_ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "LANG", "LC_ALL", "TMPDIR")
 
 
-class Server:
+class DecoderServer:
     """A running ``server.py``. ``ready`` is its first message."""
 
     def __init__(self, *, has_network: bool = False) -> None:
@@ -78,11 +78,13 @@ class Server:
             self._process.wait(_START_SECONDS)
 
 
-_servers: dict[tuple[int, bool], Server] = {}  # by process id, since a forked process needs its own, and by network
+_servers: dict[
+    tuple[int, bool], DecoderServer
+] = {}  # by process id, since a forked process needs its own, and by network
 _lock = threading.Lock()
 
 
-def start_child(*, has_network: bool = False) -> tuple[Server, int, Channel]:
+def start_child(*, has_network: bool = False) -> tuple[DecoderServer, int, Channel]:
     """Return the server, process id and channel of a new child. Raises ServiceError when the server dies twice."""
     try:
         return _start_child(has_network)
@@ -104,16 +106,16 @@ def prepare_decoder() -> None:
     threading.Thread(target=start, daemon=True).start()
 
 
-def _start_child(has_network: bool) -> tuple[Server, int, Channel]:
+def _start_child(has_network: bool) -> tuple[DecoderServer, int, Channel]:
     server = _server(has_network)
     return server, *server.start()
 
 
-def _server(has_network: bool) -> Server:
+def _server(has_network: bool) -> DecoderServer:
     key = os.getpid(), has_network
     with _lock:
         if key not in _servers:
-            _servers[key] = Server(has_network=has_network)
+            _servers[key] = DecoderServer(has_network=has_network)
             atexit.register(_close_server, has_network)
         return _servers[key]
 

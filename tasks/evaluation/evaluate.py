@@ -20,7 +20,7 @@ from model.video.chunk import Networks
 from model.video.predictor import VideoPredictor
 from tasks.base.errors import GwmError
 from tasks.base.settings import Settings
-from tasks.compute.devices import usable
+from tasks.compute.devices import usable_device
 from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkSequence
 from tasks.evaluation.files import FinishedSequences
@@ -179,7 +179,15 @@ def _score_all(
     scorer = SequenceScorer(job, of_images)
     limit = min(parallel or 0, len(left))
     map_items(
-        spec, left, scorer, collect, settings, limit=limit, device=usable(job.device), reads=reads, purpose="evaluation"
+        spec,
+        left,
+        scorer,
+        collect,
+        settings,
+        limit=limit,
+        device=usable_device(job.device),
+        reads=reads,
+        purpose="evaluation",
     )
     return [found[sequence.name] for sequence in benchmark.sequences]
 

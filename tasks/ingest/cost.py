@@ -50,7 +50,7 @@ _THREADS = 4  # reading headers is I/O-bound
 _PER_VIDEO_ERRORS = (FootageError, InputError, StaleRowsError)
 
 
-class Clip(Protocol):
+class PlannedClip(Protocol):
     """A clip in a plan, either of an ingest or of a segmentation."""
 
     @property
@@ -62,11 +62,11 @@ class Clip(Protocol):
         """The URI of the footage."""
 
 
-AnyClip = TypeVar("AnyClip", bound=Clip)
+AnyClip = TypeVar("AnyClip", bound=PlannedClip)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Footage:
+class ExpectedSize:
     """The expected size of a video, according to its header.
 
     Attributes:
@@ -90,7 +90,7 @@ class Footage:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Sample:
+class CostSample:
     """The measured cost of the first frames of one video; ``num_pixels`` is the total over these frames.
 
     In an ingest the first frame includes the start-up time, so it is counted only in ``num_frames``. A long video
@@ -139,13 +139,13 @@ class Cost:
 
 
 def read_headers(
-    videos: Sequence[Clip], recipe: Recipe | DecodeOptions, on_progress: Callable[[int, int], None] | None = None
-) -> Mapping[str, Footage]:
+    videos: Sequence[PlannedClip], recipe: Recipe | DecodeOptions, on_progress: Callable[[int, int], None] | None = None
+) -> Mapping[str, ExpectedSize]:
     """Read the header of every video and return the results by source.
 
     ``on_progress`` is called with the number of videos read so far and their total.
     """
-    footage: dict[str, Footage] = {}
+    footage: dict[str, ExpectedSize] = {}
     headers = mapped(lambda video: (video.source, _read(video, recipe)), videos, _THREADS)
     for done, (source, found) in enumerate(headers, 1):
         footage[source] = found
@@ -154,11 +154,11 @@ def read_headers(
     return footage
 
 
-def _read(video: Clip, recipe: Recipe | DecodeOptions) -> Footage:
+def _read(video: PlannedClip, recipe: Recipe | DecodeOptions) -> ExpectedSize:
     try:
         whole = rows_of(probe(video.item, recipe.limits() if isinstance(recipe, DecodeOptions) else None), recipe)
     except FootageError as error:
-        return Footage(problem=str(error))
+        return ExpectedSize(problem=str(error))
     budget = excerpt_budget(video.item, recipe) if isinstance(recipe, Recipe) else None
     if not (budget and whole.seconds and whole.num_frames) or is_short(whole.seconds):
         return whole
@@ -169,7 +169,7 @@ def _read(video: Clip, recipe: Recipe | DecodeOptions) -> Footage:
     return replace(whole, num_frames=round(whole.num_frames * seconds / whole.seconds), kept=kept)
 
 
-def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> Footage:
+def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> ExpectedSize:
     """Return the number and size of the frames that a video with this header will have under a recipe."""
     stretch = info.stretch if isinstance(recipe, Recipe) else 1
     height, width = scaled_size(info.height, round(info.width * stretch), recipe.max_side)
@@ -181,13 +181,13 @@ def rows_of(info: VideoInfo, recipe: Recipe | DecodeOptions) -> Footage:
     if recipe.fps is not None and seconds is not None:
         kept = math.ceil(seconds * recipe.fps)
         num_frames = kept if num_frames is None else min(num_frames, kept)
-    return Footage(num_frames=num_frames, num_pixels=height * width, seconds=seconds)
+    return ExpectedSize(num_frames=num_frames, num_pixels=height * width, seconds=seconds)
 
 
-def settings_for(videos: Sequence[Clip], recipe: Recipe, settings: Settings) -> Settings:
+def settings_for(videos: Sequence[PlannedClip], recipe: Recipe, settings: Settings) -> Settings:
     """Return ``settings``, changed to ingest without Ray if the headers of the videos announce little work."""
 
-    def work(video: Clip) -> tuple[Recipe, float]:
+    def work(video: PlannedClip) -> tuple[Recipe, float]:
         found = _read(video, _AS_RECORDED)  # all frames are decoded at their full size, whatever the recipe keeps
         is_unknown = found.num_frames is None and not found.problem
         return recipe_for(video.source, recipe), math.inf if is_unknown else found.work
@@ -219,7 +219,7 @@ class SampleWorker:
         self._recipe = job.recipe
         self._worker = IngestWorker(job)
 
-    def run(self, video: PlannedVideo) -> Sample:
+    def run(self, video: PlannedVideo) -> CostSample:
         """Write the first rows of a video into a temporary folder. Raises FootageError."""
         sizes: list[tuple[int, int]] = []
         stored = find_stored(video, self._recipe)
@@ -245,7 +245,7 @@ class SampleWorker:
         if video.excerpts:
             seconds += scan_seconds * pixels / (_read(video, self._recipe).work or 1)
         kept = str(video.excerpts) if video.excerpts else None
-        return Sample(num_frames=len(sizes), num_pixels=pixels, seconds=seconds, num_bytes=num_bytes, kept=kept)
+        return CostSample(num_frames=len(sizes), num_pixels=pixels, seconds=seconds, num_bytes=num_bytes, kept=kept)
 
 
 def _row_bytes(row: FrameRow) -> int:
@@ -256,7 +256,7 @@ def _row_bytes(row: FrameRow) -> int:
 def estimate_cost(
     plan: IngestPlan,
     dataset_uri: str,
-    footage: Mapping[str, Footage],
+    footage: Mapping[str, ExpectedSize],
     settings: Settings,
     *,
     weights: str | None = None,
@@ -268,7 +268,7 @@ def estimate_cost(
     """
     kinds = by_kind(plan)
     chosen = [video for videos in kinds.values() for video in choose_samples(videos, footage)]
-    samples: dict[str, Sample] = {}
+    samples: dict[str, CostSample] = {}
     problems: list[str] = []
 
     def take(result: PoolResult[PlannedVideo]) -> None:
@@ -299,7 +299,7 @@ def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
     return kinds
 
 
-def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, Footage]) -> tuple[AnyClip, ...]:
+def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, ExpectedSize]) -> tuple[AnyClip, ...]:
     """Choose SAMPLE_PERCENT of the readable videos, evenly spaced, but between MIN_SAMPLES and MAX_SAMPLES."""
     readable = [video for video in videos if footage[video.source].work]
     wanted = max(MIN_SAMPLES, min(MAX_SAMPLES, math.ceil(len(readable) * SAMPLE_PERCENT / 100)))
@@ -308,9 +308,9 @@ def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, Footage]) ->
 
 
 def total_cost(
-    kinds: Iterable[Sequence[Clip]],
-    footage: Mapping[str, Footage],
-    samples: Mapping[str, Sample],
+    kinds: Iterable[Sequence[PlannedClip]],
+    footage: Mapping[str, ExpectedSize],
+    samples: Mapping[str, CostSample],
     num_workers: int,
     problems: Sequence[str] = (),
     *,

@@ -121,7 +121,7 @@ HashProgress = Callable[[int, int], None]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Found:
+class FoundFootage:
     """Hashed footage, the rejections of unreadable footage, and the ignored files as in ``IngestPlan``."""
 
     wanted: tuple[WantedVideo, ...]
@@ -138,7 +138,7 @@ def find_footage(
     exclude: Sequence[str] = (),
     read_stored: Callable[[], Iterable[StoredVideo]] = tuple,
     settings: Settings | None = None,
-) -> Found:
+) -> FoundFootage:
     """Find the footage in ``sources`` and hash it. Raises InputError when there is none.
 
     With ``retry``, temporarily unavailable sources are retried a few times after all others have been read.
@@ -147,7 +147,7 @@ def find_footage(
     """
     identified: dict[str, Hashed] = {}
 
-    def look() -> Found:
+    def look() -> FoundFootage:
         found = discover(sources, exclude=exclude)
         new = [item for item in found.items if item.uri not in hashes]
         stored = {video.source for video in read_stored()} if any(item.kind == "frames" for item in new) else set()
@@ -175,7 +175,9 @@ def find_footage(
         pairs = ((identified[item.uri], item) for item in found.items if item.uri in identified)
         named = (each._replace(video=replace(each.video, item=item)) for each, item in pairs)
         wanted = {video.item.uri: video for each in named for video in each.videos}
-        return Found(wanted=tuple(wanted.values()), rejections=tuple(rejections), ignored_files=found.ignored_files)
+        return FoundFootage(
+            wanted=tuple(wanted.values()), rejections=tuple(rejections), ignored_files=found.ignored_files
+        )
 
     return with_retries(look, lacks=lambda found: describe_unavailable(found.rejections)) if retry else look()
 

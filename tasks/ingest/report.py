@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tasks.base.text import plural
 from tasks.dataset.snapshot import StoredVideo
-from tasks.ingest.cost import Footage
+from tasks.ingest.cost import ExpectedSize
 from tasks.ingest.plan import GONE_AND_KEPT, IngestPlan, PlannedVideo
 
 DEFAULT_PERCENT = 50.0
@@ -50,7 +50,9 @@ class PlanTotal:
     num_unknown: int
 
 
-def plan_lines(plan: IngestPlan, footage: Mapping[str, Footage], stored: Sequence[StoredVideo]) -> tuple[PlanLine, ...]:
+def plan_lines(
+    plan: IngestPlan, footage: Mapping[str, ExpectedSize], stored: Sequence[StoredVideo]
+) -> tuple[PlanLine, ...]:
     """Return the lines of a plan: the footage in order, then missing videos, then unreadable sources.
 
     ``footage`` is the result of ``read_headers``, and ``stored`` lists the videos of the dataset.
@@ -98,7 +100,7 @@ def plan_totals(lines: Sequence[PlanLine]) -> tuple[PlanTotal, ...]:
     )
 
 
-def _line(video: PlannedVideo, footage: Footage | None, stored_frames: Mapping[str, int]) -> PlanLine:
+def _line(video: PlannedVideo, footage: ExpectedSize | None, stored_frames: Mapping[str, int]) -> PlanLine:
     why = video.explanation
     if footage is not None and footage.problem:
         why = f"{why}; will be rejected: {footage.problem}"

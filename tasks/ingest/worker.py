@@ -23,7 +23,7 @@ from tasks.base.options import ShotDetection
 from tasks.base.settings import Settings
 from tasks.compute.allocation import use_threads
 from tasks.compute.cluster import resources
-from tasks.compute.devices import usable
+from tasks.compute.devices import usable_device
 from tasks.compute.pool import pool_session
 from tasks.compute.shares import Needs, PoolResources
 from tasks.dataset.clips import ClipFacts, ClipObserver
@@ -57,7 +57,7 @@ _SECONDS_PER_PIXEL = 5e-8
 _FLOW_SECONDS_PER_PIXEL = 1.5e-7
 _RAY_START_SECONDS = 20.0
 
-Clip = tuple[VideoLabel, Iterator[FrameRow], ClipObserver | None]
+ClipRows = tuple[VideoLabel, Iterator[FrameRow], ClipObserver | None]
 """A shot's label, its rows, and the observer that collects its statistics (None if the clips table has them)."""
 
 
@@ -234,7 +234,7 @@ class IngestWorker:
         rate = self._job.limits.frame_rate_notice(header.frame_rate) if header.is_rate_assumed else None
         return rate and f"{rate}, and ingest it into a new dataset"
 
-    def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[Clip]:
+    def clips(self, video: PlannedVideo, stored: StoredVideo | None = None) -> Iterator[ClipRows]:
         """Yield each shot with its rows, which the caller must consume before advancing to the next shot.
 
         Data of ``stored`` is reused where possible; this may raise StaleRowsError at any time.
@@ -276,7 +276,9 @@ def estimator_of(job: IngestJob) -> OpticalFlowEstimator | None:
     recipe = job.recipe
     if not recipe.gaps:
         return None
-    estimator = build_estimator(recipe.flow_estimator, job.weights, recipe.flow_weights_sha256, usable(job.device))
+    estimator = build_estimator(
+        recipe.flow_estimator, job.weights, recipe.flow_weights_sha256, usable_device(job.device)
+    )
     if estimator.weights_sha256 != recipe.flow_weights_sha256:
         raise WeightsError(
             f"{recipe.flow_estimator} on this machine has weights {estimator.weights_sha256}, the recipe says "

@@ -29,8 +29,8 @@ from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot
 from tasks.inspection.detection_frames import (
     SPLITS,
-    Frame,
     Splits,
+    TimedFrame,
     scan_clip,
     split_frames,
     with_stored_times,
@@ -100,7 +100,7 @@ _TILE_WIDTH = 384
 _TILE_HEIGHT = 240
 _CAPTION_HEIGHT = 18
 
-_Labelled = tuple[Frame, list[Outline]]
+_Labelled = tuple[TimedFrame, list[Outline]]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -112,7 +112,7 @@ class Selection:
     report: str
 
     @property
-    def parts(self) -> list[tuple[str, list[Frame]]]:
+    def parts(self) -> list[tuple[str, list[TimedFrame]]]:
         """The frames of each clip in each split."""
         return [
             (split, list(part))
@@ -183,12 +183,12 @@ def write_detection(
     return num_written
 
 
-def _image_file(target: Location, output: str, split: str, frame: Frame) -> Location:
+def _image_file(target: Location, output: str, split: str, frame: TimedFrame) -> Location:
     return target / f"{split}/{'images/' if output == 'yolo' else ''}{frame.name}.jpg"
 
 
 def _write_part(
-    snapshot: DatasetSnapshot, target: Location, output: str, part: tuple[str, list[Frame]]
+    snapshot: DatasetSnapshot, target: Location, output: str, part: tuple[str, list[TimedFrame]]
 ) -> tuple[list[_Labelled], bool]:
     """Return the labels, and whether a frame was missing. Each image is written last, so it marks a complete frame."""
     split, frames = part
@@ -203,7 +203,7 @@ def _write_part(
     return labelled, bool(missing)
 
 
-def _yolo_lines(frame: Frame, outlines: Sequence[Outline]) -> bytes:
+def _yolo_lines(frame: TimedFrame, outlines: Sequence[Outline]) -> bytes:
     """Return one polygon per line. A file can not also hold boxes; readers derive them from the polygons."""
     polygons = (each.bridged() / (frame.clip.width, frame.clip.height) for each in outlines)
     return "".join(f"0 {' '.join(f'{value:.6f}' for value in polygon.flat)}\n" for polygon in polygons).encode()
@@ -224,7 +224,7 @@ def _coco_json(labelled: Sequence[_Labelled], notice: str) -> bytes:
     return json.dumps({**head, "images": images, "annotations": annotations}, separators=(",", ":")).encode()
 
 
-def _tile(jpeg: bytes, split: str, frame: Frame, outlines: Sequence[Outline]) -> Image:
+def _tile(jpeg: bytes, split: str, frame: TimedFrame, outlines: Sequence[Outline]) -> Image:
     """Draw the exported boxes and polygons on the exported image, above a caption."""
     image = cv2.cvtColor(cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR), cv2.COLOR_BGR2RGB)
     scale = min(_TILE_HEIGHT / image.shape[0], _TILE_WIDTH / image.shape[1])

@@ -35,7 +35,7 @@ _GAP_SECONDS = 1.0  # between two splits of a video
 
 
 @dataclass(frozen=True)
-class Frame:
+class TimedFrame:
     """A frame of a clip, and its timestamp."""
 
     clip: StoredClip
@@ -48,10 +48,10 @@ class Frame:
         return f"{self.clip.clip}_{self.clip.video_id[:8]}_{self.index:06d}"
 
 
-Splits = dict[str, list[Frame]]
+Splits = dict[str, list[TimedFrame]]
 
 
-def scan_clip(snapshot: DatasetSnapshot, min_stride: int, clip: StoredClip) -> tuple[list[Frame], Counter[str]]:
+def scan_clip(snapshot: DatasetSnapshot, min_stride: int, clip: StoredClip) -> tuple[list[TimedFrame], Counter[str]]:
     """Return the usable ones of a clip's candidate frames, and count the others by reason. No image is read."""
     indices = range(clip.num_frames)
     probes = sorted({*indices[:: max(1, len(indices) // _NUM_INTERVALS)], indices[-1]})
@@ -81,14 +81,14 @@ def scan_clip(snapshot: DatasetSnapshot, min_stride: int, clip: StoredClip) -> t
             left_out["repetitive"] += 1
         else:
             kept.append(index)
-    return [Frame(clip, index, index * interval) for index in kept], left_out
+    return [TimedFrame(clip, index, index * interval) for index in kept], left_out
 
 
 def _times(snapshot: DatasetSnapshot, clip: StoredClip, indices: list[int]) -> list[float]:
     return [row["time_seconds"] for row in read_rows(snapshot.frames, clip, ["time_seconds"], frames=indices)]
 
 
-def with_stored_times(snapshot: DatasetSnapshot, frames: Sequence[Frame]) -> list[Frame]:
+def with_stored_times(snapshot: DatasetSnapshot, frames: Sequence[TimedFrame]) -> list[TimedFrame]:
     """Replace the estimated times of ascending frames of one clip. On an object store, each takes a request."""
     times = _times(snapshot, frames[0].clip, [frame.index for frame in frames])
     return [replace(frame, seconds=seconds) for frame, seconds in zip(frames, times, strict=True)]
@@ -126,9 +126,9 @@ def is_doubtful(before: Mapping[int, Seen], now: Mapping[int, Seen], after: Mapp
     return any(each.whole < _MIN_WHOLE for each in now.values())
 
 
-def within_budget(clips: Sequence[Sequence[Frame]], max_frames: int) -> list[Frame]:
+def within_budget(clips: Sequence[Sequence[TimedFrame]], max_frames: int) -> list[TimedFrame]:
     """Return evenly spaced frames, equally many of each clip; what a short clip does not use goes to the others."""
-    chosen = list[Frame]()
+    chosen = list[TimedFrame]()
     ordered = sorted(filter(None, clips), key=lambda frames: (len(frames), frames[0].clip.key))
     for done, frames in enumerate(ordered):
         count = min(len(frames), (max_frames - len(chosen)) // (len(ordered) - done))
@@ -136,7 +136,7 @@ def within_budget(clips: Sequence[Sequence[Frame]], max_frames: int) -> list[Fra
     return chosen
 
 
-def split_frames(frames: Sequence[Frame], copies: Iterable[tuple[str, str]] = ()) -> tuple[str, Splits]:
+def split_frames(frames: Sequence[TimedFrame], copies: Iterable[tuple[str, str]] = ()) -> tuple[str, Splits]:
     """Split by ``video`` if that leaves half of the frames for training, else by ``time``. A split may be empty.
 
     ``copies`` has pairs of video ids that are near-duplicates. They share a split; a split by time keeps only one.
@@ -146,7 +146,7 @@ def split_frames(frames: Sequence[Frame], copies: Iterable[tuple[str, str]] = ()
         groups.add(copy)
         groups.add(original)
         groups.merge(copy, original)
-    videos = defaultdict[str, list[Frame]](list)
+    videos = defaultdict[str, list[TimedFrame]](list)
     for frame in sorted(frames, key=lambda frame: (frame.clip.key, frame.index)):
         videos[groups[frame.clip.video_id]].append(frame)
     by_video: Splits = {name: [] for name in SPLITS}
@@ -160,7 +160,7 @@ def split_frames(frames: Sequence[Frame], copies: Iterable[tuple[str, str]] = ()
     return ("video", by_video) if is_balanced or not by_time["test"] else ("time", by_time)
 
 
-def _split_by_time(video: list[Frame]) -> Splits:
+def _split_by_time(video: list[TimedFrame]) -> Splits:
     """Hold out the end of a video, with a gap before each split. A video that is too short is all for training."""
     count = ceil(_HELD_OUT * len(video))
     gap = min(_GAP_SECONDS, _HELD_OUT * abs(video[-1].seconds - video[0].seconds))

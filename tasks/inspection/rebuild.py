@@ -92,7 +92,7 @@ class RebuildWorker:
         """Rebuild the rows of a stored video and compare them. Raises WeightsError if the flow weights differ."""
         started = time.monotonic()
         video = wanted.video
-        comparison = Comparison()
+        comparison = FrameDifferences()
         source = check_source(video.source, video.video_id)
         if source.item is None:
             return _one_problem(video, "source_gone", source.detail)
@@ -152,7 +152,7 @@ def _one_problem(video: StoredVideo, kind: ProblemKind, detail: str) -> VideoChe
 
 
 @dataclass(kw_only=True)
-class Comparison:
+class FrameDifferences:
     """Counts differing frames by kind, with the first as an example."""
 
     result: VideoCheck = field(default_factory=VideoCheck)

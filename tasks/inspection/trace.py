@@ -52,7 +52,7 @@ _EXPECTED = (
 
 
 @dataclass(frozen=True, kw_only=True)
-class Link:
+class LineageStep:
     """One step of the lineage, with its known ``facts``. ``problem`` says why something is missing or differs."""
 
     kind: LinkKind
@@ -78,7 +78,7 @@ class Trace:
     """All links from ``target`` to the footage, and the clips that the model was trained on."""
 
     target: str
-    links: tuple[Link, ...]
+    links: tuple[LineageStep, ...]
     clips: tuple[TrainedClip, ...] = ()
 
 
@@ -149,9 +149,9 @@ def _trace_mask(place: Location, provenance: MaskProvenance, settings: Settings)
     dataset, clips = _dataset_links(model.provenance)
     if same := [f"{clip.dataset}/{clip.clip}" for clip in clips if clip.video_id == provenance.source_sha256]:
         known = {**dataset[0].facts, "this footage itself": ", ".join(same)}
-        dataset[0] = Link(kind="dataset", name=dataset[0].name, facts=known)
+        dataset[0] = LineageStep(kind="dataset", name=dataset[0].name, facts=known)
     links = (
-        Link(kind="mask", name=place.uri, facts=_known(facts)),
+        LineageStep(kind="mask", name=place.uri, facts=_known(facts)),
         _footage_link(
             "footage", _footage_of(place, provenance), provenance.source_sha256, {"sha256": provenance.source_sha256}
         ),
@@ -191,24 +191,24 @@ def _trace_frame(snapshot: DatasetSnapshot, clip: StoredClip, frame: int) -> Tra
     rows = {"row": frame - shard.first_frame, "rows": shard.num_rows, "bytes": shard.num_bytes}
     recipe = clip.recipe.model_dump(mode="json", exclude_none=True)
     links = (
-        Link(kind="frame", name=f"{snapshot.uri}/{clip.clip}/{frame}", facts=facts),
-        Link(kind="dataset", name=str(snapshot.pin), facts=_totals(snapshot)),
-        Link(kind="shard", name=(snapshot.frames / shard.path).uri, facts=rows, problem=problem),
-        Link(kind="video", name=clip.video_id, facts={"shot": clip.shot, "recipe": clip.recipe_hash, **recipe}),
+        LineageStep(kind="frame", name=f"{snapshot.uri}/{clip.clip}/{frame}", facts=facts),
+        LineageStep(kind="dataset", name=str(snapshot.pin), facts=_totals(snapshot)),
+        LineageStep(kind="shard", name=(snapshot.frames / shard.path).uri, facts=rows, problem=problem),
+        LineageStep(kind="video", name=clip.video_id, facts={"shot": clip.shot, "recipe": clip.recipe_hash, **recipe}),
         _footage_link("source", clip.source, clip.video_id, place),
     )
     return Trace(target=links[0].name, links=links)
 
 
-def _footage_link(kind: LinkKind, source: str, video_id: str, facts: Mapping[str, Any]) -> Link:
+def _footage_link(kind: LinkKind, source: str, video_id: str, facts: Mapping[str, Any]) -> LineageStep:
     if is_hidden(source):
-        return Link(kind=kind, name=source, facts=facts, problem=_UNKNOWN_FOLDER)
+        return LineageStep(kind=kind, name=source, facts=facts, problem=_UNKNOWN_FOLDER)
     checked = check_source(source, video_id)
     problem = None if checked.state == "same" else checked.detail
-    return Link(kind=kind, name=source, facts={**facts, "state": checked.state}, problem=problem)
+    return LineageStep(kind=kind, name=source, facts={**facts, "state": checked.state}, problem=problem)
 
 
-def _model_link(reference: str, weights_sha256: str, experiment: str, provenance: Provenance) -> Link:
+def _model_link(reference: str, weights_sha256: str, experiment: str, provenance: Provenance) -> LineageStep:
     facts = {
         "weights sha256": weights_sha256,
         "experiment": experiment,
@@ -217,44 +217,50 @@ def _model_link(reference: str, weights_sha256: str, experiment: str, provenance
         "created": provenance.created,
         "started from": provenance.initial_model,
     }
-    return Link(kind="model", name=reference, facts=_known(facts))
+    return LineageStep(kind="model", name=reference, facts=_known(facts))
 
 
-def _run_link(provenance: Provenance, settings: Settings) -> Link:
+def _run_link(provenance: Provenance, settings: Settings) -> LineageStep:
     """The run that trained the model, with the names that it is registered under."""
     run = provenance.mlflow_run_id
     facts = _known({"training": provenance.training_id})
     if run is None:
-        return Link(kind="run", name="unknown", problem="the model names no MLflow run: gwm train did not make it")
+        return LineageStep(
+            kind="run", name="unknown", problem="the model names no MLflow run: gwm train did not make it"
+        )
     try:
         versions = versions_of_run(settings, run)
     except (StorageError, ModelNotFoundError) as error:
-        return Link(kind="run", name=run, facts=facts, problem=f"MLflow does not answer: {error}")
+        return LineageStep(kind="run", name=run, facts=facts, problem=f"MLflow does not answer: {error}")
     names = ", ".join(version.reference for version in versions)
     registry = {"registered as": names} if names else {"registered": "no, not in this MLflow"}
-    return Link(kind="run", name=run, facts=facts | registry)
+    return LineageStep(kind="run", name=run, facts=facts | registry)
 
 
-def _dataset_links(provenance: Provenance) -> tuple[list[Link], tuple[TrainedClip, ...]]:
+def _dataset_links(provenance: Provenance) -> tuple[list[LineageStep], tuple[TrainedClip, ...]]:
     """The dataset versions that a model was trained on, and their clips."""
     if provenance.dataset_uri is None or provenance.dataset_version is None:
-        return [Link(kind="dataset", name="unknown", problem="the model does not say what it was trained on")], ()
+        return [
+            LineageStep(kind="dataset", name="unknown", problem="the model does not say what it was trained on")
+        ], ()
     first = DatasetPin(uri=provenance.dataset_uri, version=provenance.dataset_version)
-    links: list[Link] = []
+    links: list[LineageStep] = []
     clips: list[TrainedClip] = []
     for pin in (first, *provenance.joint_datasets):
         if is_hidden(pin.uri):
-            links.append(Link(kind="dataset", name=str(pin), problem=_UNKNOWN_FOLDER))
+            links.append(LineageStep(kind="dataset", name=str(pin), problem=_UNKNOWN_FOLDER))
             continue
         try:
             snapshot = open_dataset(pin.uri, pin.version)
         except GwmError as error:
-            links.append(Link(kind="dataset", name=str(pin), problem=str(error)))
+            links.append(LineageStep(kind="dataset", name=str(pin), problem=str(error)))
             continue
         if provenance.created and datetime.fromisoformat(provenance.created) < snapshot.created.replace(microsecond=0):
-            links.append(Link(kind="dataset", name=str(pin), problem="the dataset there was built after this model"))
+            links.append(
+                LineageStep(kind="dataset", name=str(pin), problem="the dataset there was built after this model")
+            )
             continue
-        links.append(Link(kind="dataset", name=str(pin), facts=_totals(snapshot)))
+        links.append(LineageStep(kind="dataset", name=str(pin), facts=_totals(snapshot)))
         clips += [
             TrainedClip(
                 dataset=snapshot.uri,

@@ -19,7 +19,7 @@ from itertools import count
 from model.video.predictor import VideoPredictor
 from tasks.base.errors import StorageError
 from tasks.base.settings import Settings
-from tasks.prediction.clips import MAX_CHUNK_FRAMES, Clip, ClipChunk, segment_chunks
+from tasks.prediction.clips import MAX_CHUNK_FRAMES, ClipChunk, ReadableClip, segment_chunks
 from tasks.prediction.spec import PredictorSpec
 from tasks.storage.location import Location, location
 
@@ -35,7 +35,7 @@ class ChunkStore:
     uri: str
     secret: bytes = field(repr=False)
 
-    def chunks(self, key: str, predictor: VideoPredictor, clip: Clip) -> Generator[ClipChunk]:
+    def chunks(self, key: str, predictor: VideoPredictor, clip: ReadableClip) -> Generator[ClipChunk]:
         """Yield the chunks of the clip that ``key`` identifies, for ``predict_clip``: first the stored ones."""
         folder = location(self.uri) / hashlib.sha256(key.encode()).hexdigest()[:16]
         for num_stored in count():

@@ -42,7 +42,7 @@ _SHORTER = "the footage has fewer frames than when it was first read"
 
 
 @dataclass(frozen=True, kw_only=True)
-class Clip:
+class ReadableClip:
     """Footage that can be read repeatedly."""
 
     read: Callable[[int | None], Iterable[Frame]]
@@ -73,12 +73,12 @@ class ClipChunk:
     """Whether the previous chunk belongs to the same shot."""
 
 
-def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> Clip:
+def footage_clip(item: FootageItem, decode: DecodeOptions | None = None) -> ReadableClip:
     """Open a video, a folder of frames or an image. The result can be pickled."""
     options = decode or DecodeOptions()
     header = probe(item, options.limits())
     durations = None if options.fps else frame_durations(item, options.limits(), header.num_frames or 0)
-    return Clip(
+    return ReadableClip(
         read=partial(_decoded, item, options),
         num_frames=header.num_frames,
         frame_rate=options.fps or header.frame_rate,
@@ -90,12 +90,14 @@ def _decoded(item: FootageItem, options: DecodeOptions, max_side: int | None) ->
     return iterate_frames(item, options.at_most(max_side))
 
 
-def memory_clip(images: Sequence[Image], frame_rate: float) -> Clip:
+def memory_clip(images: Sequence[Image], frame_rate: float) -> ReadableClip:
     """Wrap RGB frames of one size."""
-    return Clip(read=partial(_frames, lambda: images, frame_rate), num_frames=len(images), frame_rate=frame_rate)
+    return ReadableClip(
+        read=partial(_frames, lambda: images, frame_rate), num_frames=len(images), frame_rate=frame_rate
+    )
 
 
-def stored_clip(reader: FrameReader, number: int, indices: range | None = None) -> Clip:
+def stored_clip(reader: FrameReader, number: int, indices: range | None = None) -> ReadableClip:
     """Open a clip of a dataset by its number in ``reader``, or only the frames ``indices`` of it."""
     frames = indices or range(reader.clips[number].num_frames)
     duration = reader.read_seconds(number, frames[-1]) - reader.read_seconds(number, frames[0])
@@ -104,7 +106,7 @@ def stored_clip(reader: FrameReader, number: int, indices: range | None = None) 
     def images() -> Iterator[Image]:
         return (np.ascontiguousarray(reader.read_image(number, index).permute(1, 2, 0).numpy()) for index in frames)
 
-    return Clip(read=partial(_frames, images, rate or FRAME_RATE), num_frames=len(frames), frame_rate=rate)
+    return ReadableClip(read=partial(_frames, images, rate or FRAME_RATE), num_frames=len(frames), frame_rate=rate)
 
 
 def _frames(images: Callable[[], Iterable[Image]], frame_rate: float, max_side: int | None) -> Iterator[Frame]:
@@ -113,7 +115,7 @@ def _frames(images: Callable[[], Iterable[Image]], frame_rate: float, max_side: 
         yield Frame(index=index, time_seconds=index / frame_rate, image=resize_area(image, size), source_name="")
 
 
-def _frames_for(pipeline: Pipeline, clip: Clip) -> Iterator[Frame]:
+def _frames_for(pipeline: Pipeline, clip: ReadableClip) -> Iterator[Frame]:
     for frame in clip.read(pipeline.max_side_px):
         yield replace(frame, image=pipeline.shrink(frame.image))
 
@@ -137,7 +139,7 @@ def _chunk_starts(pipeline: Pipeline, frames: Iterator[Frame], *, is_in_order: b
 
 def segment_chunks(
     predictor: VideoPredictor,
-    clip: Clip,
+    clip: ReadableClip,
     is_wanted: Callable[[int], bool] | None = None,
     *,
     memory: Callable[[], Sequence[Reference]] | None = None,
@@ -214,7 +216,7 @@ def segment_chunks(
 
 def predict_clip(
     predictor: VideoPredictor,
-    clip: Clip,
+    clip: ReadableClip,
     chunks: Iterator[ClipChunk] | None = None,
     *,
     only: Container[int] | None = None,
@@ -256,7 +258,7 @@ def predict_clip(
             raise FootageError("changed", _SHORTER) from error
 
 
-def _timed(chunk: ClipChunk, clip: Clip) -> ChunkResult:
+def _timed(chunk: ClipChunk, clip: ReadableClip) -> ChunkResult:
     """Return a chunk's result with what the track filter must know of its time. A duplicate adds to its original."""
     tracks = chunk.result.tracks
     seconds = list[float]()
@@ -267,7 +269,7 @@ def _timed(chunk: ClipChunk, clip: Clip) -> ChunkResult:
     return replace(chunk.result, tracks=tracks)
 
 
-def _with_memory(chunks: Iterator[ClipChunk], predictor: VideoPredictor, clip: Clip) -> Generator[ClipChunk]:
+def _with_memory(chunks: Iterator[ClipChunk], predictor: VideoPredictor, clip: ReadableClip) -> Generator[ClipChunk]:
     """Yield the chunks. One that was segmented on its own, but needs the previous one's memory, is segmented again."""
     number = 0
     memory: Sequence[Reference] = ()

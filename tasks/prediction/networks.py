@@ -56,7 +56,7 @@ from tasks.weights.bundled import (
     OBJECT_FEATURES,
     THINGS_MODEL,
 )
-from tasks.weights.catalogue import CLICK_WEIGHTS, THINGS_FEATURES
+from tasks.weights.catalogue import DINOV2_WEIGHTS, SAM2_WEIGHTS
 from tasks.weights.fetch import fetch_weights
 from tasks.weights.optical_flow import build_estimator
 from tasks.weights.sam2 import read_sam2
@@ -104,7 +104,7 @@ def choose_preset(
         if crf:
             raise InputError(f"crf={crf} with sam2: the masks of SAM 2 skip the CRF, so leave one of the two out")
         preset = choose_preset(folder, quick=quick, resting=resting, on_bytes=on_bytes)
-        fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes)
+        fetch_weights(SAM2_WEIGHTS, on_bytes=on_bytes)
         tracking = Sam2Tracking(long_chunk_seconds=0.0) if quick else Sam2Tracking()
         return replace(preset, name=f"{preset.name}-sam2", sam2=tracking)
     if folder is not None:
@@ -114,7 +114,7 @@ def choose_preset(
         return preset_of_method(method, quick=quick, resting=resting, crf=crf)
     if Settings().features == "auto":
         try:
-            fetch_weights(THINGS_FEATURES, on_bytes=on_bytes)
+            fetch_weights(DINOV2_WEIGHTS, on_bytes=on_bytes)
             return _WITH_FLAGS["objectness"][resting][quick]
         except WeightsError as error:
             if resting:
@@ -200,7 +200,7 @@ def build_predictor(
         instances=instances_of(method, device),
         close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),
-        sam2=read_sam2(fetch_weights(CLICK_WEIGHTS).path, device) if config.sam2 else None,
+        sam2=read_sam2(fetch_weights(SAM2_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
         default=cache(partial(_default_networks, config.pipeline, device)),
         device=torch.device(device),

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from tasks.base.errors import GwmError
 from tasks.base.settings import Settings
 from tasks.compute.allocation import available_memory, num_cpus, use_threads
-from tasks.compute.devices import select_device, usable
+from tasks.compute.devices import select_device, usable_device
 from tasks.compute.shares import PoolResources, size_pool
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 
@@ -149,7 +149,7 @@ class _Worker:
 
     def __init__(self, spec: PredictorSpec, work: Callable[[LoadedPredictor, Any], Any], shares: PoolResources) -> None:
         use_threads(shares.num_threads)
-        self._loaded = spec.load(usable(shares.device))
+        self._loaded = spec.load(usable_device(shares.device))
         self._work = work
 
     def run(self, item: object) -> object:

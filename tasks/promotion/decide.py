@@ -16,7 +16,7 @@ from typing import Literal
 from scipy.special import stdtrit
 
 from tasks.base.text import plural
-from tasks.promotion.evidence import MEASURES, Decision, Evidence, Footage, GateRule, MeasuredClip
+from tasks.promotion.evidence import MEASURES, Decision, Evidence, FootageKind, GateRule, MeasuredClip
 
 MIN_CLIPS = 5
 """Fewer held-out clips say too little about other footage to replace a trained champion."""
@@ -62,7 +62,7 @@ def outcome_of(evidence: Evidence, rule: GateRule) -> Outcome:
     return "better" if "better" in outcomes.values() else "no measurable difference"
 
 
-def _differences(evidence: Evidence, rule: GateRule) -> dict[Footage, Difference]:
+def _differences(evidence: Evidence, rule: GateRule) -> dict[FootageKind, Difference]:
     if evidence.benchmark:
         return {"new footage": paired_difference(evidence.gains, rule)}
     return {kind: paired_difference(evidence.recording_gains(clips), rule) for kind, clips in evidence.groups.items()}
@@ -140,7 +140,7 @@ def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) ->
     return f"{verdict}: {evidence.measure} {', and '.join(parts)}"
 
 
-def _footage_of(evidence: Evidence, kind: Footage, num_recordings: int) -> str:
+def _footage_of(evidence: Evidence, kind: FootageKind, num_recordings: int) -> str:
     if evidence.benchmark:
         return plural(num_recordings, "labelled sequence")
     num_clips = len(evidence.groups[kind])

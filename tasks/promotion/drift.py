@@ -81,7 +81,7 @@ _NUM_TILES = 7
 
 
 @dataclass(frozen=True, kw_only=True)
-class Measure:
+class Statistic:
     """A statistic that is compared. ``less`` and ``more`` describe a change; ``shown`` is its format spec."""
 
     name: str
@@ -92,11 +92,11 @@ class Measure:
 
 
 MEASURES = (
-    Measure(name="brightness", less="frames are darker", more="frames are brighter", shown=".0f"),
-    Measure(name="sharpness", less="frames are more blurred", more="frames are sharper", shown=".2f"),
-    Measure(name="size", less="frames are smaller", more="frames are larger", shown=".3f", unit="megapixels"),
-    Measure(name="motion", less="less motion", more="more motion", shown=".2f", unit="% of the diagonal per frame"),
-    Measure(
+    Statistic(name="brightness", less="frames are darker", more="frames are brighter", shown=".0f"),
+    Statistic(name="sharpness", less="frames are more blurred", more="frames are sharper", shown=".2f"),
+    Statistic(name="size", less="frames are smaller", more="frames are larger", shown=".3f", unit="megapixels"),
+    Statistic(name="motion", less="less motion", more="more motion", shown=".2f", unit="% of the diagonal per frame"),
+    Statistic(
         name=EMPTY_MASKS,
         less="the champion finds nothing less often",
         more="the champion finds nothing more often",
@@ -105,12 +105,12 @@ MEASURES = (
     ),
 )
 
-Sample = Mapping[str, Sequence[float]]
+StatisticValues = Mapping[str, Sequence[float]]
 """Values by the name of their measure, one for each video."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class Comparison:
+class MeasureDrift:
     """One measure of known and of new videos.
 
     ``distance`` is the Kolmogorov-Smirnov statistic. ``has_drifted`` means both significant and large enough to act on.
@@ -140,7 +140,7 @@ class DriftReport:
     version: int
     champion: str | None
     num_new: int
-    comparisons: tuple[Comparison, ...]
+    comparisons: tuple[MeasureDrift, ...]
     page: str
 
     @property
@@ -155,7 +155,7 @@ class DriftReport:
         return "; ".join(changes) or "new footage looks like the footage before it"
 
 
-def compare_samples(known: Sample, new: Sample) -> tuple[Comparison, ...]:
+def compare_samples(known: StatisticValues, new: StatisticValues) -> tuple[MeasureDrift, ...]:
     """Apply the two-sample Kolmogorov-Smirnov test to each measure that both samples have."""
     return tuple(
         _compare(measure, known[measure.name], new[measure.name])
@@ -164,7 +164,7 @@ def compare_samples(known: Sample, new: Sample) -> tuple[Comparison, ...]:
     )
 
 
-def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> Comparison:
+def _compare(measure: Statistic, known: Sequence[float], new: Sequence[float]) -> MeasureDrift:
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "ks_2samp: Exact calculation unsuccessful")  # it then approximates
         found = ks_2samp(known, new)
@@ -175,7 +175,7 @@ def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> 
     has_drifted = bool(found.pvalue < MAX_P_VALUE and found.statistic > MIN_DISTANCE)
     change = f"{measure.more if now > before else measure.less}: " if has_drifted else ""
     values = f"{name} {now:{measure.shown}} instead of {before:{measure.shown}} {measure.unit}".rstrip()
-    return Comparison(
+    return MeasureDrift(
         measure=measure.name,
         known=tuple(known),
         new=tuple(new),
@@ -186,7 +186,7 @@ def _compare(measure: Measure, known: Sequence[float], new: Sequence[float]) -> 
     )
 
 
-def unlike_both(known: Sequence[Comparison], latest: Sequence[Comparison]) -> tuple[Comparison, ...]:
+def unlike_both(known: Sequence[MeasureDrift], latest: Sequence[MeasureDrift]) -> tuple[MeasureDrift, ...]:
     """Return the ``known`` comparisons, keeping drift only where it also shows against the latest known videos."""
     distances = {comparison.measure: comparison.distance for comparison in latest}
     return tuple(
@@ -274,7 +274,7 @@ def _champion_of(snapshot: DatasetSnapshot, settings: Settings) -> _Champion | N
     return max(found, key=lambda champion: champion.trained_on.version, default=None)
 
 
-def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) -> tuple[Sample, list[Image]]:
+def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) -> tuple[StatisticValues, list[Image]]:
     """Measure all videos of a snapshot; return one frame of each as well."""
     motion = mean_motion(snapshot.uri)
     values: dict[str, list[float]] = {measure.name: [] for measure in MEASURES}

@@ -11,7 +11,7 @@ from typing import Literal, get_args
 Measure = Literal["quality", "teacher", "fit", "motion", "coherence"]
 """``fit`` is mask quality without DINOv2. ``teacher``, ``motion`` and ``coherence`` occur only in old decisions."""
 
-Footage = Literal["new cameras", "new footage", "earlier footage"]
+FootageKind = Literal["new cameras", "new footage", "earlier footage"]
 """What a clip is to the champion. Without a champion that was trained on the dataset, all footage is new."""
 
 Purpose = Literal["champion", "cameras", "upgrade"]
@@ -72,7 +72,7 @@ class MeasuredClip:
     likeness: float | None = None
     camera: str | None = None
     recording: str | None = None
-    footage: Footage = "new footage"
+    footage: FootageKind = "new footage"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -146,9 +146,9 @@ class Evidence:
         return [self.gain_of(clip) for clip in self.clips if clip.champion]
 
     @property
-    def groups(self) -> dict[Footage, list[MeasuredClip]]:
+    def groups(self) -> dict[FootageKind, list[MeasuredClip]]:
         """The clips that both models have segmented, by their kind of footage."""
-        kinds: tuple[Footage, ...] = get_args(Footage)
+        kinds: tuple[FootageKind, ...] = get_args(FootageKind)
         found = {kind: [clip for clip in self.clips if clip.champion and clip.footage == kind] for kind in kinds}
         return {kind: clips for kind, clips in found.items() if clips}
 

@@ -36,7 +36,7 @@ from tasks.prediction.pseudo_labels import as_pseudo_label, as_stored_ids
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import map_items
 from tasks.promotion.decide import MIN_CLIPS
-from tasks.promotion.evidence import Footage
+from tasks.promotion.evidence import FootageKind
 from tasks.storage.location import Location
 from tasks.storage.retries import with_retries
 from tasks.training.data.selection import held_out, shows_motion
@@ -62,7 +62,7 @@ class Excerpt:
     window: Window
     frames: range
     scored: tuple[int, ...]
-    footage: Footage = "new footage"
+    footage: FootageKind = "new footage"
     is_streamed: bool = False
     """Whether a model gets the frames one at a time, as from a camera."""
 
@@ -144,7 +144,7 @@ class Known:
             left[clip.video_id] -= clip.num_frames
         return cls(cameras=cameras, num_frames=num_frames)
 
-    def kind_of(self, window: Window) -> Footage:
+    def kind_of(self, window: Window) -> FootageKind:
         """Return what a window is to the champion."""
         if window.frames.start < self.num_frames.get(window.clip.key, 0):
             return "earlier footage"
@@ -168,7 +168,7 @@ def choose_excerpts(
     frames_left = _BUDGET * plan.experiment.teacher.max_frames
     chosen = list[Excerpt]()
 
-    def kind_of(each: _Candidate) -> Footage:
+    def kind_of(each: _Candidate) -> FootageKind:
         return known.kind_of(each.window) if known else "new footage"
 
     for each in _in_turns(candidates, kind_of):

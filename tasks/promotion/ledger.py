@@ -22,7 +22,7 @@ from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.decide import decide, is_no_worse
 from tasks.promotion.evidence import Decision, Evidence, GateRule
 from tasks.promotion.metrics import log_measures
-from tasks.promotion.record import FORMAT, DecisionRecord, Kind
+from tasks.promotion.record import FORMAT, DecisionKind, DecisionRecord
 from tasks.promotion.upgrade import former_decisions
 from tasks.registry.cameras import CAMERAS, point_cameras
 from tasks.registry.runs import TrackedRun, find_or_create_run, find_runs, open_run
@@ -106,7 +106,7 @@ def apply_gate(
     champion: str | None,
     evidence: Evidence | None,
     pin: DatasetPin | None,
-    kind: Kind,
+    kind: DecisionKind,
     settings: Settings,
 ) -> DecisionRecord:
     """Decide on a registered version that was trained on ``pin``, and apply it. Without evidence it is promoted."""
@@ -257,7 +257,7 @@ def promote_if_first(
 
 
 def _manual_record(
-    kind: Kind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str, settings: Settings
+    kind: DecisionKind, chosen: RegisteredModel, champion: RegisteredModel | None, reason: str, settings: Settings
 ) -> DecisionRecord:
     from tasks.registry.registry import find_damage  # imports torch
 

@@ -23,7 +23,7 @@ from model.masks.resize import resize_nearest
 from model.masks.shapes import Ids
 from model.video.detection import BoxTrack
 from model.video.tracking.identities import assign
-from tasks.training.detector.motion import Motion
+from tasks.training.detector.motion import WindowMotion
 from tasks.training.detector.tracks import is_alone, moves, near_objects, size_px, tracks_in, travel_px
 
 Track = Mapping[int, Box]
@@ -57,7 +57,7 @@ class ObjectScores(NamedTuple):
 class ObjectScoring:
     """Scores models in the frames of ``motion``. All ids are given by frame, for the same frames across a window."""
 
-    def __init__(self, motion: Motion, teacher: Mapping[int, Ids]) -> None:
+    def __init__(self, motion: WindowMotion, teacher: Mapping[int, Ids]) -> None:
         self._motion = motion
         self._ids = teacher
 

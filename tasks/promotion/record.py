@@ -14,7 +14,7 @@ from tasks.promotion.decide import decide
 from tasks.promotion.earlier_rules import former_decision, former_t_test
 from tasks.promotion.evidence import Decision, Evidence, GateRule
 
-Kind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade"]
+DecisionKind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade"]
 """What made the decision: the rule for a name's first model, the promotion gate, a user, or another ``Purpose``."""
 
 FORMAT: Final = 9
@@ -38,7 +38,7 @@ class DecisionRecord(BaseModel):
 
     format: Literal[1, 2, 3, 4, 5, 6, 7, 8, 9] = FORMAT
     key: str
-    kind: Kind
+    kind: DecisionKind
     model: str
     challenger: str
     champion: str | None

@@ -15,7 +15,7 @@ from tasks.promotion.cues import MIN_AREA, CueExtractor, score_masks
 from tasks.promotion.evidence import MaskMeasures, MeasuredClip
 from tasks.promotion.excerpts import Excerpt, Segmented
 from tasks.promotion.objects import MAX_PIXELS, ObjectScores, ObjectScoring
-from tasks.training.detector.motion import Motion, read_footage
+from tasks.training.detector.motion import WindowMotion, read_footage
 
 MAX_AREA = 0.8
 """A mask that covers a larger fraction of the frame counts as full."""
@@ -38,7 +38,7 @@ class Scoring:
         read: Callable[[Sequence[int]], list[Image]],
         extract: CueExtractor,
     ) -> None:
-        motion = Motion(footage, scored)
+        motion = WindowMotion(footage, scored)
         self._tracked = tracked
         self._cues = extract(read, scored, labels.masks, motion.levels)
         self._objects = ObjectScoring(motion, self._by_frame(labels))

@@ -23,7 +23,7 @@ from tasks.weights.bundled import (
     MOTION_MODEL,
     OBJECT_FEATURES,
 )
-from tasks.weights.catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS
+from tasks.weights.catalogue import NAMED_WEIGHTS, SAM2_WEIGHTS
 
 
 def bundled_checkpoints(config: PredictorConfig, method: MethodConfig) -> list[Path]:
@@ -48,7 +48,7 @@ def describe_networks(
 ) -> list[object]:
     """Return the hashes and settings of a model, and of the other networks that the preset runs with it."""
     bundled = [_describe_checkpoint(path) for path in bundled_checkpoints(config, method)]
-    sam2 = NAMED_WEIGHTS[CLICK_WEIGHTS].sha256 if config.sam2 else None
+    sam2 = NAMED_WEIGHTS[SAM2_WEIGHTS].sha256 if config.sam2 else None
     return [weights_sha256, values_of(method), values_of(roles), *bundled, sam2]
 
 

@@ -38,8 +38,7 @@ from tasks.registry.model_files import LoadedModel, Provenance, load_model, pack
 from tasks.registry.pyfunc import log_model
 from tasks.registry.registry import register_model, resolve_model
 from tasks.registry.runs import find_or_create_run, flatten
-from tasks.storage.downloads import partial_of
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location, location, temporary_beside
 from tasks.weights.catalogue import NAMED_WEIGHTS
 from tasks.weights.features import Backbone, load_backbone
 from tasks.weights.fetch import IMPORTED_NAME, LocalWeights, fetch_weights, imported_path
@@ -205,8 +204,7 @@ def _place_of_backbone(name: str, request: ImportRequest, settings: Settings) ->
 def _write_weights(state: Mapping[str, Tensor], path: Path, name: str, source: str) -> str:
     """Write weights atomically and return their SHA-256; different weights of the same name are never replaced."""
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with partial_of(path) as partial:
+        with temporary_beside(path) as partial:
             digest = save_state_dict(state, partial, source=source)
             if path.is_file() and sha256_of(path) != digest:
                 raise WeightsError(

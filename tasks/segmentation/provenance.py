@@ -15,7 +15,7 @@ from __future__ import annotations
 import json
 from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 
 from tasks.base.credentials import conceal, map_strings
 from tasks.base.errors import InputError
@@ -71,7 +71,7 @@ class MaskProvenance(BaseModel):
     model: MaskModel
     adapted_steps: int | None = None
     crf: str | None = None
-    supervised_model: str | None = Field(default=None, repr=False)  # the repr is in the keys of b47bc6c
+    supervised_model: str | None = None
     corrected: Literal[True] | None = None
     frame: int | None = None
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
-from uuid import uuid4
 
 from tasks.base.credentials import conceal, redacted_errors
 from tasks.base.errors import WeightsError
 from tasks.storage.filesystems import fsspec_view, with_secrets
-from tasks.storage.location import write_local
+from tasks.storage.location import temporary_beside, write_local
 
 OnBytes = Callable[[int, int | None], None]
 """Progress callback, called with the number of bytes received and the total size if it is known."""
@@ -37,9 +36,9 @@ def download(uri: str, path: Path, check: Callable[[Path], str], *, hint: str, o
         WeightsError: The source cannot be read completely, the file cannot be written, or ``check`` rejects it.
     """
     uri = conceal(uri)
-    with redacted_errors(), partial_of(path) as partial:
+    with redacted_errors(), ExitStack() as stack:
         try:
-            path.parent.mkdir(parents=True, exist_ok=True)
+            partial = stack.enter_context(temporary_beside(path))
             with _opened(uri) as (source, size), partial.open("wb") as target:
                 done = 0
                 while chunk := source.read(_CHUNK_BYTES):
@@ -75,17 +74,6 @@ def require_weights_bytes(file: Path) -> None:
     # torch's zip format, its legacy pickle format, or safetensors (an 8-byte length followed by JSON).
     if not (start.startswith((b"PK\x03\x04", b"\x80")) or start[8:] == b"{"):
         raise WeightsError(f"{file} begins with {start!r}, expected a file of torch or safetensors")
-
-
-@contextmanager
-def partial_of(path: Path) -> Iterator[Path]:
-    """Yield an unused name beside ``path``, and remove the file of that name afterwards unless it was renamed."""
-    partial = path.with_name(f".{path.name}.{uuid4().hex}.part")
-    try:
-        yield partial
-    finally:
-        with suppress(OSError):
-            partial.unlink()
 
 
 @contextmanager

@@ -240,9 +240,7 @@ def write_local(target: Path, content: bytes | Path, mode: _Mode = "overwrite") 
 
     A killed writer leaves at most a hidden temporary file.
     """
-    target.parent.mkdir(parents=True, exist_ok=True)
-    temporary = target.with_name(f".{target.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
-    try:
+    with temporary_beside(target) as temporary:
         with temporary.open("xb") as stream:
             if isinstance(content, bytes):
                 stream.write(content)
@@ -255,8 +253,18 @@ def write_local(target: Path, content: bytes | Path, mode: _Mode = "overwrite") 
             temporary.replace(target)
             return True
         return publish_new(temporary, target)
+
+
+@contextlib.contextmanager
+def temporary_beside(target: Path) -> Iterator[Path]:
+    """Yield an unused name in the folder of ``target``, and remove that file afterwards unless it was renamed."""
+    target.parent.mkdir(parents=True, exist_ok=True)
+    temporary = target.with_name(f".{target.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
+    try:
+        yield temporary
     finally:
-        temporary.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):
+            temporary.unlink()
 
 
 def _is_temporary(name: str) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 
 from tasks.synthetic.painter import Ground, Painter, Piece, build_scene
-from tasks.synthetic.scene import Bend, Camera, Path, Scene, Thing
+from tasks.synthetic.scene import Bend, Path, Scene, Thing, VirtualCamera
 from tasks.synthetic.textures import Array, Material, ellipse, smooth_outline
 
 
@@ -216,7 +216,7 @@ def demo_scene(name: str, *, seed: int, num_frames: int, size: tuple[int, int]) 
     draw, path = _OBJECTS[name]
     path = replace(path, speed=path.speed * rng.choice([-1, 1]), start=rng.uniform(0, 2 * np.pi))
     sways = tuple((amplitude, rng.uniform(50, 80), rng.random()) for amplitude in (9, 4, 0.02, 0.015))
-    camera = Camera(sways=sways, path=replace(path, centre=(0.0, 0.0)), follow=0.65)
+    camera = VirtualCamera(sways=sways, path=replace(path, centre=(0.0, 0.0)), follow=0.65)
     return build_scene(
         _GROUNDS[name],
         [lambda painter: replace(draw(painter), path=path)],

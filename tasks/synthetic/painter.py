@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 import numpy.typing as npt
 
-from tasks.synthetic.scene import UNITS_PER_HEIGHT, Bend, Camera, Part, Scene, Thing, apply
+from tasks.synthetic.scene import UNITS_PER_HEIGHT, Bend, Part, Scene, Thing, VirtualCamera, apply
 from tasks.synthetic.textures import Array, Canvas, Material, bulge, coverage, fractal, paint, step
 
 _TEXELS_PER_PIXEL = 1.5  # at 1 the textures look blurred; above 2 they are slow and alias
@@ -89,7 +89,7 @@ class Painter:
 def build_scene(
     grounds: Sequence[Ground],
     objects: Sequence[Callable[[Painter], Thing]],
-    camera: Camera,
+    camera: VirtualCamera,
     *,
     size: tuple[int, int],
     num_frames: int,

@@ -8,7 +8,7 @@ from functools import partial
 import numpy as np
 
 from tasks.synthetic.painter import Ground, Painter, Piece, build_scene
-from tasks.synthetic.scene import Bend, Camera, Part, Path, Scene, Thing
+from tasks.synthetic.scene import Bend, Part, Path, Scene, Thing, VirtualCamera
 from tasks.synthetic.textures import PATTERNS, Array, Material, smooth_outline
 
 _WATER = 0.25
@@ -110,7 +110,7 @@ def _material(rng: np.random.Generator) -> Material:
     )
 
 
-def _camera(rng: np.random.Generator, middle: float) -> Camera:
+def _camera(rng: np.random.Generator, middle: float) -> VirtualCamera:
     """Draw a camera that pans at 0.3 to 16 units per frame, rolls and zooms. Each sway crosses 0 in mid-clip.
 
     One camera in five is static.
@@ -119,7 +119,7 @@ def _camera(rng: np.random.Generator, middle: float) -> Camera:
     direction = rng.uniform(0, 2 * np.pi)
     speeds = np.array([speed * np.cos(direction), speed * np.sin(direction), *rng.normal(0, 0.006, 2)])
     speeds *= rng.random() > 0.2
-    return Camera(sways=tuple((speed * _PERIOD / (2 * np.pi), _PERIOD, -middle / _PERIOD) for speed in speeds))
+    return VirtualCamera(sways=tuple((speed * _PERIOD / (2 * np.pi), _PERIOD, -middle / _PERIOD) for speed in speeds))
 
 
 def _draw_object(painter: Painter, *, middle: float, width: float, far: float) -> Thing:

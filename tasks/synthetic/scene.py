@@ -89,7 +89,7 @@ class Path:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Camera:
+class VirtualCamera:
     """A camera that sways and may follow a path.
 
     Attributes:
@@ -230,7 +230,7 @@ class Scene:
     size: tuple[int, int]
     num_frames: int
     things: tuple[Thing, ...]
-    camera: Camera
+    camera: VirtualCamera
     seed: int = 0
     frames_per_second: int = 24
     draft: bool = False

@@ -12,7 +12,7 @@ from functools import partial
 import numpy as np
 
 from tasks.synthetic.painter import Ground, Painter, Piece, build_scene
-from tasks.synthetic.scene import Bend, Camera, Path, Pose, Scene, Thing
+from tasks.synthetic.scene import Bend, Path, Pose, Scene, Thing, VirtualCamera
 from tasks.synthetic.textures import Material, smooth_outline
 
 SHOAL_CLIPS = tuple(f"shoal_{number}" for number in range(1, 7))
@@ -24,7 +24,7 @@ _OUTLINE = [(0.5, 0), (0.4, 0.11), (0.15, 0.19), (-0.1, 0.15), (-0.32, 0.05), (-
 _LENGTH = 24.0  # in scene units
 _SPEEDS = (2.0,) * 7 + (0.2,) * 17  # of each fish, in units per frame
 _PLACES = [(-84 + 48 * column + 24 * (row % 2), -75 + 24 * row) for row in range(6) for column in range(4)]
-_STATIC = Camera(sways=((0.0, 1.0, 0.0),) * 4)
+_STATIC = VirtualCamera(sways=((0.0, 1.0, 0.0),) * 4)
 
 
 def shoal_scene(name: str, *, seed: int, num_frames: int, size: tuple[int, int]) -> Scene:

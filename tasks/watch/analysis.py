@@ -28,7 +28,7 @@ from tasks.watch.policies import SAMPLE_SECONDS, sample_path
 from tasks.watch.records import EventReport, Report, SampleReport
 from tasks.watch.regions import Regions
 from tasks.watch.sources import Camera
-from tasks.watch.tracks import EventDetector, Moment, Sighting, Track
+from tasks.watch.tracks import EventDetector, EventSighting, EventTrack, Moment
 
 _ROLL_SECONDS = 3.0  # of a clip, before and after its event
 _MAX_LEAD_SECONDS = 12.0  # of a clip, before the event was confirmed; an object may stand for long before it moves
@@ -57,7 +57,7 @@ class Outputs:
 
 @dataclass(eq=False)
 class _OpenEvent:
-    track: Track
+    track: EventTrack
     clip_start: float
     clip: bytes | None = None
     is_cut: bool = False
@@ -195,7 +195,7 @@ class Analysis:
         while self._jobs and (self._jobs[0].done() or len(self._jobs) > _MAX_WAITING_JOBS):
             self._jobs.popleft().result()
 
-    def _advance_events(self, ended: list[Track], seconds: float) -> None:
+    def _advance_events(self, ended: list[EventTrack], seconds: float) -> None:
         """Cut the clips that are complete, and report the events that have both ended and got their clip."""
         for event in list(self._events):
             event.has_ended = event.has_ended or event.track in ended
@@ -259,9 +259,11 @@ def _thin_objects(found: StreamFrame) -> set[int]:
     return {n for n, each in found.objects.items() if np.take(is_thin, labels[each.box][each.mask]).mean() > 0.5}
 
 
-def _sighting(region: Region, size: tuple[int, ...], confidence: float, *, is_thin: bool) -> Sighting:
+def _sighting(region: Region, size: tuple[int, ...], confidence: float, *, is_thin: bool) -> EventSighting:
     rows, columns = size
     left, top, width, height = region.xywh
     x, y = region.centre.tolist()
     box = left / columns, top / rows, width / columns, height / rows
-    return Sighting(box, ((x + 0.5) / columns, (y + 0.5) / rows), region.area / (rows * columns), confidence, is_thin)
+    return EventSighting(
+        box, ((x + 0.5) / columns, (y + 0.5) / rows), region.area / (rows * columns), confidence, is_thin
+    )

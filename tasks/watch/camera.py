@@ -24,7 +24,7 @@ from tasks.watch.clips import is_same_view
 from tasks.watch.models import WatchModel
 from tasks.watch.policies import retry_seconds
 from tasks.watch.recordings import Recording, Span, fingerprint, recording_span
-from tasks.watch.records import FileReport, Report, Status, StatusReport
+from tasks.watch.records import CameraStatus, FileReport, Report, StatusReport
 from tasks.watch.regions import Regions
 from tasks.watch.sources import Camera
 from tasks.watch.tracks import Moment
@@ -59,7 +59,7 @@ class CameraRunner:
         self.orders = orders
         self._outputs = outputs
         self._report = report
-        self._status = Status(camera=camera.name)
+        self._status = CameraStatus(camera=camera.name)
         self._stopped = threading.Event()
         self._feed: Feed | None = None
         self._analysis: Analysis | None = None

@@ -22,7 +22,7 @@ from tasks.registry.model_files import load_model
 from tasks.registry.registry import resolve_model
 from tasks.registry.versions import CHAMPION, find_alias, is_no_model
 from tasks.weights.bundled import FOLLOWING_NETWORK, GWM_MODEL
-from tasks.weights.catalogue import THINGS_FEATURES
+from tasks.weights.catalogue import DINOV2_WEIGHTS
 from tasks.weights.fetch import fetch_weights
 
 BUNDLED = "realtime"
@@ -59,7 +59,7 @@ def _feature_networks() -> Networks | None:
 @cache
 def _load_features() -> Networks | None:
     try:
-        fetch_weights(THINGS_FEATURES)
+        fetch_weights(DINOV2_WEIGHTS)
     except WeightsError:
         return None
     head = load_model(str(GWM_MODEL)).method

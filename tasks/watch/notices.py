@@ -12,7 +12,7 @@ from tasks.base.text import plural
 from tasks.decoding.feed_session import Feed
 from tasks.footage.files import base_name
 from tasks.watch.recordings import Recording, Span, recording_span
-from tasks.watch.records import FileReport, Status, local_time
+from tasks.watch.records import CameraStatus, FileReport, local_time
 from tasks.watch.regions import Regions
 from tasks.watch.sources import Camera
 from tasks.watch.tracks import EventRules
@@ -30,7 +30,7 @@ class Notices:
         self.say = say
         self._said: dict[str, float] = {}
         self._outages: dict[str, set[str]] = {}  # by camera, the states that were reported since it was last live
-        self._windows: dict[str, tuple[float, Status]] = {}
+        self._windows: dict[str, tuple[float, CameraStatus]] = {}
         self._has_guessed = False
 
     def say_hourly(self, text: str, key: str | None = None) -> None:
@@ -58,7 +58,7 @@ class Notices:
             if getattr(rules, key) == 1:
                 self.say_hourly(f"{camera}: {key} is 1, so it can hardly have an event; expected a smaller fraction")
 
-    def update(self, status: Status, now: float) -> None:
+    def update(self, status: CameraStatus, now: float) -> None:
         """Report each outage and its end once, and overload once an hour."""
         camera = status.camera
         if status.state in ("offline", "refused", "failed"):
@@ -78,7 +78,7 @@ class Notices:
                 f"{camera}: the camera moves: zones and lines do not follow it, and near scenery can cause false events"
             )
 
-    def _check_load(self, status: Status, now: float) -> None:
+    def _check_load(self, status: CameraStatus, now: float) -> None:
         since, old = self._windows.setdefault(status.camera, (now, status))
         if now - since >= _LOAD_WINDOW_SECONDS:
             self._windows[status.camera] = now, status

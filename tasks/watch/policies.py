@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from tasks.base.errors import InputError
-from tasks.watch.records import Gap, Status, file_name, local_time
+from tasks.watch.records import CameraStatus, Gap, file_name, local_time
 
 SAMPLE_SECONDS = 10.0
 """The length of a training sample."""
@@ -69,7 +69,7 @@ class GapFinder:
         self._reasons = dict.fromkeys(covered, _NOT_RUNNING)
         self._offline: set[str] = set()
 
-    def update(self, status: Status) -> list[Gap]:
+    def update(self, status: CameraStatus) -> list[Gap]:
         """Return the gaps that this status closes."""
         camera = status.camera
         gaps = []

@@ -90,11 +90,11 @@ class Gap:
     reason: str
 
 
-State = Literal["starting", "live", "offline", "refused", "scanning", "done", "failed"]
+CameraState = Literal["starting", "live", "offline", "refused", "scanning", "done", "failed"]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Status:
+class CameraStatus:
     """The state of a camera. The counts are totals since its start.
 
     Attributes:
@@ -106,7 +106,7 @@ class Status:
     """
 
     camera: str
-    state: State = "starting"
+    state: CameraState = "starting"
     detail: str = ""
     reason: RejectionReason = "corrupt"
     clock: float | None = None
@@ -123,7 +123,7 @@ class Status:
 class StatusReport(NamedTuple):
     """A status, and the last frame with its masks as JPEG if one is due."""
 
-    status: Status
+    status: CameraStatus
     preview: bytes | None = None
 
 

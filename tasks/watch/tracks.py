@@ -65,7 +65,7 @@ class Moment(NamedTuple):
     time_source: TimeSource | None = None
 
 
-class Sighting(NamedTuple):
+class EventSighting(NamedTuple):
     """An object in one frame, in fractions of the frame. ``box`` is left, top, width and height."""
 
     box: tuple[float, float, float, float]
@@ -94,10 +94,10 @@ class Sighting(NamedTuple):
         return self.area * (1.0 if min(left, top) > 0 and max(left + width, top + height) < 0.999 else 0.25)
 
 
-class Track:
+class EventTrack:
     """What is known about one object. Its memory is bounded, however long the object stays."""
 
-    def __init__(self, number: int, moment: Moment, sighting: Sighting, unseen_seconds: float = 0.0) -> None:
+    def __init__(self, number: int, moment: Moment, sighting: EventSighting, unseen_seconds: float = 0.0) -> None:
         self._unseen_seconds = unseen_seconds
         self.number = number
         self.first = moment
@@ -137,7 +137,7 @@ class Track:
             return math.hypot(*self._glide) / _THIN_SIZE
         return math.dist(self._origin, self._last.centre) / self._size
 
-    def observe(self, seconds: float, sighting: Sighting, regions: Regions) -> None:
+    def observe(self, seconds: float, sighting: EventSighting, regions: Regions) -> None:
         """Add a sighting, including the first."""
         self._num_thin += sighting.is_thin
         if min(sighting.area, self._last.area) > _STEADY_AREA * max(sighting.area, self._last.area):
@@ -165,7 +165,7 @@ class Track:
         for (name, _), counter in self._counters.items():
             self._note(name, counter.update(seconds, ground, _LINE_MARGIN * self._size))
 
-    def _ground(self, sighting: Sighting) -> Point:
+    def _ground(self, sighting: EventSighting) -> Point:
         """Return the point that crosses lines. It keeps its row if a small object's height jumps, as behind a sign.
 
         The point lies below the centroid, which a trailing arm does not hold back as it does the box.
@@ -237,11 +237,11 @@ class EventDetector:
     def __init__(self, rules: EventRules) -> None:
         self._rules = rules
         self._seconds = math.inf
-        self.tracks: dict[int, Track] = {}
+        self.tracks: dict[int, EventTrack] = {}
 
     def update(
-        self, moment: Moment, sightings: Mapping[int, Sighting], alive: Collection[int], regions: Regions
-    ) -> tuple[list[Track], list[Track]]:
+        self, moment: Moment, sightings: Mapping[int, EventSighting], alive: Collection[int], regions: Regions
+    ) -> tuple[list[EventTrack], list[EventTrack]]:
         """Return the events that start with this frame, and those that have ended.
 
         Args:
@@ -256,14 +256,14 @@ class EventDetector:
         for number, sighting in sightings.items():
             if any(contains(polygon, sighting.centre) for polygon in regions.ignore.values()):
                 continue
-            track = self.tracks[number] = self.tracks.get(number) or Track(number, moment, sighting, step)
+            track = self.tracks[number] = self.tracks.get(number) or EventTrack(number, moment, sighting, step)
             track.observe(moment.seconds, sighting, regions)
             if track.confirmed_seconds is None and track.satisfies(self._rules):
                 track.confirmed_seconds = moment.seconds
                 started.append(track)
         return started, self.end(self.tracks.keys() - set(alive))
 
-    def end(self, numbers: Collection[int]) -> list[Track]:
+    def end(self, numbers: Collection[int]) -> list[EventTrack]:
         """Forget tracks, and return those that were events."""
         ended = [self.tracks.pop(number) for number in sorted(numbers)]
         for track in ended:

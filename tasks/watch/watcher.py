@@ -24,7 +24,7 @@ from tasks.watch.models import ModelFollower
 from tasks.watch.notices import Notices, describe_recordings
 from tasks.watch.options import WatchOptions
 from tasks.watch.policies import GapFinder, retry_seconds
-from tasks.watch.records import Event, EventReport, FileReport, Gap, Report, SampleReport, Status, StatusReport
+from tasks.watch.records import CameraStatus, Event, EventReport, FileReport, Gap, Report, SampleReport, StatusReport
 from tasks.watch.regions import Regions
 from tasks.watch.rescans import Rescans
 from tasks.watch.sources import Camera
@@ -62,7 +62,7 @@ class Watcher:
         self._settings = settings
         self._notices = Notices(lambda text: (logger or logging.getLogger(__name__)).warning("%s", printable(text)))
         self.store: EventStore | None = None
-        self.statuses = {name: Status(camera=name) for name in self.cameras}
+        self.statuses = {name: CameraStatus(camera=name) for name in self.cameras}
         self.drawn: dict[str, Regions] = {}
         self._regions = {name: self.configured_regions(name) for name in self.cameras}
         self._pictures: dict[str, bytes] = {}
@@ -155,9 +155,9 @@ class Watcher:
         cameras, self.drawn = enrol(list(self.cameras.values()), store, self._notices.say)
         self.cameras = {each.name: each for each in cameras}
         state = store.read_document("state")
-        self.statuses = {name: Status(camera=name) for name in self.cameras}
+        self.statuses = {name: CameraStatus(camera=name) for name in self.cameras}
         self._gaps = GapFinder({name: clock for name, clock in state.items() if clock is not None}, time.time())
-        self.statuses |= {name: Status(camera=name, state="done") for name in state if name not in self.cameras}
+        self.statuses |= {name: CameraStatus(camera=name, state="done") for name in state if name not in self.cameras}
         self._rescans = Rescans(store.recorded_events(), cameras, lambda each: each.identify(self._settings.decode))
 
     def _groups(self, stack: ExitStack) -> list[CameraGroup | RemoteGroup]:
@@ -236,7 +236,7 @@ class Watcher:
             with self._lock:
                 self._update_status(*report)
 
-    def _update_status(self, status: Status, picture: bytes | None) -> None:
+    def _update_status(self, status: CameraStatus, picture: bytes | None) -> None:
         self.statuses[status.camera] = status
         if picture:
             self._pictures[status.camera] = picture

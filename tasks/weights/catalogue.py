@@ -95,10 +95,10 @@ def _from_hub(network: str, what: str, repository: str, revision: str, sha256: s
     return NamedWeights(network, what, "none", licence, url, sha256, saved_as)
 
 
-THINGS_FEATURES = "dinov2-vit-s14"
+DINOV2_WEIGHTS = "dinov2-vit-s14"
 """Backbone of the objectness prior; the bundled head was trained on its features."""
 
-CLICK_WEIGHTS = "sam2.1-hiera-tiny"
+SAM2_WEIGHTS = "sam2.1-hiera-tiny"
 """The promptable model that turns clicks into masks in ``gwm review``."""
 
 NAMED_WEIGHTS: dict[str, NamedWeights] = {
@@ -142,8 +142,8 @@ NAMED_WEIGHTS: dict[str, NamedWeights] = {
         "f9e44c814b77203eaa57a6bdbbd535f21ede1415",
         "d73036b56966966d07975d696bde331762f37297e2f095de8cea0040c3aa0841",
     ),
-    CLICK_WEIGHTS: NamedWeights(
-        CLICK_WEIGHTS,
+    SAM2_WEIGHTS: NamedWeights(
+        SAM2_WEIGHTS,
         "SAM 2.1 tiny, the authors' file: used only for --sam2 and for clicks in gwm review",
         "masks",
         "Apache-2.0 (facebookresearch/sam2)",

@@ -12,13 +12,13 @@ from model.weights import load_state_dict
 from tasks.base.settings import Settings
 from tasks.compute.devices import select_device
 from tasks.storage.downloads import OnBytes
-from tasks.weights.catalogue import CLICK_WEIGHTS
+from tasks.weights.catalogue import SAM2_WEIGHTS
 from tasks.weights.fetch import fetch_weights
 
 
 @lru_cache(1)
 def read_sam2(weights: Path, device: str) -> Sam2:
-    """Return the network of a file of ``CLICK_WEIGHTS``. Its weights stay in half precision, which saves 78 MB."""
+    """Return the network of a file of ``SAM2_WEIGHTS``. Its weights stay in half precision, which saves 78 MB."""
     return Sam2({name: value.to(device, torch.half) for name, value in load_state_dict(weights).items()})
 
 
@@ -31,4 +31,4 @@ def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
     settings = Settings()
     if settings.features == "none" or settings.clicks != "sam2":
         return None
-    return read_sam2(fetch_weights(CLICK_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))
+    return read_sam2(fetch_weights(SAM2_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))

@@ -14,7 +14,7 @@ from pipelines.cli import app
 from pipelines.runtime import doctor
 from tasks.base.settings import Settings
 from tasks.storage.location import Location, location
-from tasks.weights.catalogue import THINGS_FEATURES
+from tasks.weights.catalogue import DINOV2_WEIGHTS
 from tasks.weights.fetch import cached_file
 from tests.tasks.compute.test_devices import break_cuda_driver
 
@@ -98,7 +98,7 @@ def test_only_missing_weights_are_looked_up_on_the_network(settings: Settings, m
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(settings.home_path / "hub"))
     assert check(features="none") == ["ok", "ok"]
     assert check(offline=True) == ["warn", "warn"]
-    file = cached_file(THINGS_FEATURES, settings.weights_path)
+    file = cached_file(DINOV2_WEIGHTS, settings.weights_path)
     file.parent.mkdir()
     file.write_bytes(b"truncated")
     assert check(clicks="label-free") == ["fail", "ok"]

@@ -39,7 +39,7 @@ _BATCH_SIZE = 32  # frames whose camera motion is fitted at once
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Motion:
+class MovingPixels:
     """The probability that a pixel moves independently of the camera."""
 
     masks: Float[Tensor, "t h w"]
@@ -85,7 +85,7 @@ class MotionSegmentation:
         flow_config: FlowConfig,
         networks: Networks,
         observer: Observer,
-    ) -> tuple[ChunkFlow, Motion]:
+    ) -> tuple[ChunkFlow, MovingPixels]:
         """Return the optical flow and its masks."""
         flow = ChunkFlow()
         parts = list[Tensor]()
@@ -105,7 +105,7 @@ class MotionSegmentation:
                     masks = slow if self._area(slow, len(slow)) >= self.moving_camera_area else masks
             is_strong |= self._area(masks, window) >= min_area
             parts.append(masks)
-        return flow, Motion(masks=torch.cat(parts) if len(parts) > 1 else parts[0], is_strong=is_strong)
+        return flow, MovingPixels(masks=torch.cat(parts) if len(parts) > 1 else parts[0], is_strong=is_strong)
 
     def remove_noise(self, masks: Float[Tensor, "t h w"], flow: ChunkFlow, window: int) -> Float[Tensor, "t h w"]:
         """Return the masks of the last frames of ``flow`` without the regions that fail the consistency check."""

@@ -19,7 +19,7 @@ _MIN_PIECE_PX = 4
 _END_FRAMES = 3  # whose mean is the position at each end of a track
 
 
-class Sighting(NamedTuple):
+class ChangedRegion(NamedTuple):
     """A region of change in one frame."""
 
     frame: int
@@ -42,11 +42,11 @@ class SteadyRegions:
     min_travel: float = 5.0
     """The distance between the ends of the track, in sides of a square of that area."""
 
-    def tracks(self, changes: Iterable[tuple[int, Change]], frame_rate: float) -> Iterator[list[Sighting]]:
+    def tracks(self, changes: Iterable[tuple[int, Change]], frame_rate: float) -> Iterator[list[ChangedRegion]]:
         """Yield the steady tracks in the changes of consecutive frames."""
         return (track for track in _linked(changes, self.min_change) if self._is_steady(track, frame_rate))
 
-    def _is_steady(self, track: list[Sighting], frame_rate: float) -> bool:
+    def _is_steady(self, track: list[ChangedRegion], frame_rate: float) -> bool:
         if len(track) < max(2 * _END_FRAMES, self.min_seconds * frame_rate):
             return False
         area_px, peak = np.median([(each.region.area, each.peak) for each in track], 0)
@@ -56,12 +56,12 @@ class SteadyRegions:
         return bool(area_px >= self.min_area_px and peak >= self.min_peak and travel >= self.min_travel)
 
 
-def _linked(changes: Iterable[tuple[int, Change]], min_change: float) -> Iterator[list[Sighting]]:
+def _linked(changes: Iterable[tuple[int, Change]], min_change: float) -> Iterator[list[ChangedRegion]]:
     """Yield each track when it ends. It continues in the region that it overlaps most; larger tracks choose first."""
-    tracks = list[list[Sighting]]()
+    tracks = list[list[ChangedRegion]]()
     for frame, change in changes:
         labels, regions = components(change > min_change, _MIN_PIECE_PX)
-        continued = dict[int, list[Sighting]]()
+        continued = dict[int, list[ChangedRegion]]()
         for track in sorted(tracks, key=lambda each: -each[-1].region.area):
             last = track[-1].region
             overlaps = np.bincount(labels[last.box][last.mask])
@@ -72,5 +72,5 @@ def _linked(changes: Iterable[tuple[int, Change]], min_change: float) -> Iterato
                 yield track
         tracks = [continued.get(label, []) for label in range(1, len(regions) + 1)]
         for track, region in zip(tracks, regions, strict=True):
-            track.append(Sighting(frame, region, float(change[region.box][region.mask].max())))
+            track.append(ChangedRegion(frame, region, float(change[region.box][region.mask].max())))
     yield from tracks

@@ -25,8 +25,8 @@ from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Ids, Image, area, select_components
 from model.masks.soft import resize_mask, roi_slices
 from model.matting import MattingConfig, VideoMatting
-from model.sam2.discovery import ObjectDiscovery, Proposals
-from model.sam2.embedding import Track
+from model.sam2.discovery import FrameProposals, ObjectDiscovery
+from model.sam2.embedding import PromptedTrack
 from model.sam2.tracking import KeyframeTracker
 from model.threads import mapped
 from model.video.chunk import ChunkResult, Networks, OnProgress, frames_in
@@ -128,7 +128,7 @@ class Sam2Tracking:
         factor = 2 if num_frames > self.long_chunk_seconds * frame_rate else 1
         all_probes = sorted({*range(0, num_frames, factor * frames_in(self.probe_seconds, frame_rate)), num_frames - 1})
         windows = np.array_split(all_probes, math.ceil(len(all_probes) / _PROBES_PER_WINDOW))
-        alive = list[Track]()
+        alive = list[PromptedTrack]()
         numbers = count(1)
         last = list[int]()
         for probes in (window.tolist() for window in windows):
@@ -151,13 +151,13 @@ class Sam2Tracking:
     def _start_tracks(
         self,
         tracker: KeyframeTracker,
-        proposals: Mapping[int, Proposals],
+        proposals: Mapping[int, FrameProposals],
         frames: Sequence[int],
         capacity: int,
         numbers: Iterator[int],
-    ) -> list[Track]:
+    ) -> list[PromptedTrack]:
         """Track the proposals that no track covers, while time is left; return the tracks that reach the last frame."""
-        alive: list[Track] = []
+        alive: list[PromptedTrack] = []
         for _ in range(capacity):
             is_first = not any(ids.any() for ids in tracker.ids.values())
             tracked = {} if is_first else {frame: tracker.ids[frame] > 0 for frame in proposals}

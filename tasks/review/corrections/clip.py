@@ -45,7 +45,7 @@ from tasks.review.corrections.corrections import (
 )
 from tasks.review.corrections.effect import Effect
 from tasks.review.corrections.match_ids import match_objects, pack_id_maps, remap_ids, unpack_id_maps
-from tasks.review.corrections.prediction import PREDICTED_FOLDER, Prediction
+from tasks.review.corrections.prediction import PREDICTED_FOLDER, UncorrectedObjects
 from tasks.segmentation.measures import small
 from tasks.segmentation.objects import read_ids
 from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
@@ -74,7 +74,7 @@ class ClipReview:
         self._lock = threading.RLock()
         self.is_reviewed = "review" in record  # saved with corrections, or marked as needing none
         self._saved_ids = tuple(record.get("review", {}).get("corrections", ()))
-        self._prediction = Prediction.read(folder)
+        self._prediction = UncorrectedObjects.read(folder)
         self._lifetimes = {each.id: (each.first_frame, each.last_frame) for each in self._prediction.objects}
         self.corrections: tuple[Correction, ...] = ()
         self._effects: dict[str, Effect] = {}

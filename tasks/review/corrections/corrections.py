@@ -25,7 +25,7 @@ from tasks.review.corrections.effect import Effect
 
 ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]
 ObjectOrBackground = Annotated[int, Field(ge=0, le=MAX_ID)]
-Frame = Annotated[int, Field(ge=0)]
+FrameIndex = Annotated[int, Field(ge=0)]
 Coordinate = Annotated[int, Field(ge=0, lt=1 << 16)]
 
 
@@ -39,7 +39,7 @@ class Click(_Correction):
     """A click that assigns the region around it to ``object``; 0 is the background."""
 
     do: Literal["click"] = "click"
-    frame: Frame
+    frame: FrameIndex
     x: Coordinate
     y: Coordinate
     object: ObjectOrBackground
@@ -55,7 +55,7 @@ class Prompt(_Correction):
     """
 
     do: Literal["outline"] = "outline"
-    frame: Frame
+    frame: FrameIndex
     x: Coordinate
     y: Coordinate
     object: ObjectId
@@ -67,7 +67,7 @@ class Stroke(_Correction):
     """A brush stroke of ``radius`` pixels through ``points`` (x, y); object 0 erases."""
 
     do: Literal["stroke"] = "stroke"
-    frame: Frame
+    frame: FrameIndex
     points: tuple[tuple[int, int], ...] = Field(min_length=1, max_length=10_000)
     radius: float = Field(gt=0, le=4096)
     object: ObjectOrBackground
@@ -94,7 +94,7 @@ class Split(_Correction):
 
     do: Literal["part"] = "part"
     object: ObjectId
-    frame: Frame
+    frame: FrameIndex
     into: ObjectId
 
 
@@ -109,7 +109,7 @@ class Confirm(_Correction):
     """Lock a frame: later clicks and strokes in other frames do not propagate into it."""
 
     do: Literal["confirm"] = "confirm"
-    frame: Frame
+    frame: FrameIndex
 
 
 PixelEdit = Click | Prompt | Stroke

@@ -16,20 +16,20 @@ from tasks.segmentation.results.result_folder import RESULT_FILE
 from tasks.storage.location import location
 
 PREDICTED_FOLDER = "found"
-"""Keeps the predicted id maps and the ``Prediction`` once corrected ones have replaced them."""
+"""Keeps the predicted id maps and the ``UncorrectedObjects`` once corrected ones have replaced them."""
 
 _FILE = "objects.json"
 
 
 @dataclass(frozen=True, kw_only=True)
-class Prediction:
+class UncorrectedObjects:
     """The objects of a clip before any correction, and the warning that its result had."""
 
     objects: tuple[FoundObject, ...]
     doubt: str | None
 
     @classmethod
-    def read(cls, result: Path) -> Prediction:
+    def read(cls, result: Path) -> UncorrectedObjects:
         """Read it from the result folder of a clip; raises InputError if its copy is damaged."""
         kept = result / PREDICTED_FOLDER
         if not kept.exists():
@@ -43,7 +43,7 @@ class Prediction:
             raise InputError(f"{file} is damaged: expected the predicted objects; restore or delete it") from error
 
     @classmethod
-    def _reconstruct(cls, result: Path) -> Prediction:
+    def _reconstruct(cls, result: Path) -> UncorrectedObjects:
         """Releases up to 0.6.0 kept only the id maps, so the confidence of a deleted object is unknown."""
         confidence = {each.id: each.confidence for each in read_objects(result)}
         tally = ObjectTally()

@@ -20,7 +20,7 @@ from model.masks.regions import PackedRegion
 from model.masks.resize import resize_area, resize_linear
 from model.masks.roi import padded_roi
 from model.masks.shapes import Image, Mask, Pixel, area, component_at, inner_distance, select_components
-from model.sam2.embedding import Embedding, Track
+from model.sam2.embedding import Embedding, PromptedTrack
 from model.sam2.memory import Memory
 from model.sam2.network import Sam2
 from model.threads import mapped
@@ -69,7 +69,7 @@ def shot_around(frame: int, num_frames: int, chunk_starts: Collection[int], imag
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Tracker:
+class ObjectTracker:
     """Tracks one object.
 
     Attributes:
@@ -104,7 +104,7 @@ class Tracker:
     ) -> Iterator[tuple[Keyframe, Keyframe]]:
         """Segment the keyframes in one direction, and yield consecutive pairs."""
         is_thin = bool(inner_distance(last.mask).max() < _THIN_DEPTH * padded_roi(last.mask).area ** 0.5)
-        track = Track(prompted=prompted, mask=last.mask, is_thin=is_thin)
+        track = PromptedTrack(prompted=prompted, mask=last.mask, is_thin=is_thin)
         for frame in frames:
             image = self.image(frame)
             original = self.original(frame)
@@ -132,7 +132,7 @@ class Tracker:
         return select_components(original, expected, lambda size, overlap: overlap > 0)
 
     def _search(
-        self, frame: int, image: Image, expected: Mask, original: Mask, track: Track
+        self, frame: int, image: Image, expected: Mask, original: Mask, track: PromptedTrack
     ) -> tuple[Embedding, Mask | None]:
         """Search where the object is expected, then in a wider ROI if it is absent or truncated there."""
         logit = _REFINED_LOGIT if is_refined(frame, self.earlier_keyframes) and original.any() else 0.0
@@ -204,7 +204,7 @@ def propagate_prompt(
     earlier_prompts = prompts_for(prompt.object, earlier)
     claims = [each for each in (*earlier_prompts, prompt) if each.frame == prompt.frame or not prompt.merges]
     editable = list({0, prompt.object, *(int(clip.ids(each.frame, each)[each.y, each.x]) for each in claims)})
-    tracker = Tracker(
+    tracker = ObjectTracker(
         network=network,
         image=image,
         original=lambda frame: _resize(clip.ids(frame, prompt) == prompt.object, (height, width)),

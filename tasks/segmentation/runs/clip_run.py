@@ -23,7 +23,7 @@ from tasks.compute.allocation import limited_threads
 from tasks.footage.frames import DecodeOptions
 from tasks.footage.search import FootageItem
 from tasks.prediction.chunk_store import ChunkStore
-from tasks.prediction.clips import Clip, ClipChunk, footage_clip, predict_clip, segment_chunks
+from tasks.prediction.clips import ClipChunk, ReadableClip, footage_clip, predict_clip, segment_chunks
 from tasks.prediction.spec import LoadedPredictor
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results.cards import ClipCard, card_of
@@ -219,7 +219,7 @@ class ClipRun:
     def _chunks(
         self,
         predictor: VideoPredictor,
-        clip: Clip,
+        clip: ReadableClip,
         uri: str,
         counter: ProgressCounter,
         stack: ExitStack,

@@ -26,7 +26,7 @@ from tasks.segmentation.runs.segment import reject_crash, workload
 from tasks.visualisation.video import VideoWriter
 
 if TYPE_CHECKING:  # imports Ray, which a single clip and the review page do not need
-    from tasks.ingest.cost import Cost, Footage, Sample
+    from tasks.ingest.cost import Cost, CostSample, ExpectedSize
 
 SAMPLE_FRAMES = 250
 """Maximum frames of a sample; above 8 seconds at 30 frames/s, so it runs like a long clip."""
@@ -34,7 +34,7 @@ SAMPLE_FRAMES = 250
 
 def estimate_masks(
     clips: Sequence[ClipTask],
-    footage: Mapping[str, Footage],
+    footage: Mapping[str, ExpectedSize],
     spec: PredictorSpec,
     options: SegmentOptions,
     settings: Settings,
@@ -47,11 +47,11 @@ def estimate_masks(
 
     kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
     chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
-    samples: dict[str, Sample] = {}
+    samples: dict[str, CostSample] = {}
     problems: list[str] = []
 
-    def take(clip: ClipTask, found: Sample | Rejection | BaseException) -> None:
-        outcome: Sample | Rejection = reject_crash(clip, found)
+    def take(clip: ClipTask, found: CostSample | Rejection | BaseException) -> None:
+        outcome: CostSample | Rejection = reject_crash(clip, found)
         if isinstance(outcome, Rejection):
             problems.append(f"{clip.source}: {outcome.reason}, {outcome.detail}")
         else:
@@ -63,9 +63,9 @@ def estimate_masks(
     return total_cost(kinds, footage, samples, num_workers, problems, by_frames=True) if samples else None
 
 
-def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) -> Sample | Rejection:
+def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) -> CostSample | Rejection:
     """Segment the start of a clip into a temporary folder."""
-    from tasks.ingest.cost import Sample
+    from tasks.ingest.cost import CostSample
 
     with tempfile.TemporaryDirectory(prefix="gwm-plan-") as name:
         out = Path(name) / "out"
@@ -78,7 +78,7 @@ def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) ->
         if isinstance(found, Rejection):
             return found
         height, width = found.size or (0, 0)
-        return Sample(
+        return CostSample(
             num_frames=found.num_frames,
             num_pixels=found.num_frames * height * width,
             seconds=found.seconds,

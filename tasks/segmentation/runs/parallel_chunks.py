@@ -15,7 +15,7 @@ from tasks.base.errors import FootageError
 from tasks.base.settings import Settings
 from tasks.footage.frames import probe
 from tasks.footage.search import FootageItem
-from tasks.prediction.clips import MAX_CHUNK_FRAMES, Clip, ClipChunk, segment_chunks
+from tasks.prediction.clips import MAX_CHUNK_FRAMES, ClipChunk, ReadableClip, segment_chunks
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import WorkerDiedError, map_in_order, max_workers
 
@@ -42,7 +42,7 @@ def _announced_frames(item: FootageItem) -> int:
 
 @contextmanager
 def parallel_chunks(
-    spec: PredictorSpec, clip: Clip, uri: str, settings: Settings
+    spec: PredictorSpec, clip: ReadableClip, uri: str, settings: Settings
 ) -> Iterator[Iterator[ClipChunk] | None]:
     """Provide all chunks of the footage at ``uri`` in order, or None if this process should segment them."""
     is_sequential = spec.adaptation or spec.preset.pipeline.is_causal
@@ -62,7 +62,7 @@ def _require_chunk(outcome: ClipChunk | BaseException) -> ClipChunk:
 class _ChunkByNumber:
     """Segments a chunk, or returns None beyond the clip. It decodes the clip again if the numbers do not ascend."""
 
-    def __init__(self, clip: Clip) -> None:
+    def __init__(self, clip: ReadableClip) -> None:
         self._clip = clip
         self._number = 0
         self._chunks: Iterator[ClipChunk] | None = None

@@ -19,7 +19,7 @@ from tasks.dataset.frames import FrameReader
 from tasks.dataset.windows import Window
 from tasks.registry.model_files import load_model
 from tasks.training.detector.labels import Teachers, teacher_ids
-from tasks.training.detector.tracks import Kind
+from tasks.training.detector.tracks import TrackKind
 from tasks.weights.bundled import GWM_MODEL
 
 _MIN_PIXELS = 40_000
@@ -70,7 +70,7 @@ def choose_resolution(windows: Sequence[Window], teachers: Teachers, max_pixels:
 
 
 def window_scores(
-    judged: Sequence[tuple[BoxTrack, Kind]], teacher: Sequence[Collection[int]], frames: range
+    judged: Sequence[tuple[BoxTrack, TrackKind]], teacher: Sequence[Collection[int]], frames: range
 ) -> WindowScores:
     """Score the tracks of a detector in some frames of a window. ``teacher`` has the frames of each of its tracks.
 

@@ -28,8 +28,8 @@ from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.windows import Window
 from tasks.storage.retries import with_retries
 from tasks.training.detector import flow, tracks
-from tasks.training.detector.motion import Motion, read_footage
-from tasks.training.detector.tracks import Kind, window_of
+from tasks.training.detector.motion import WindowMotion, read_footage
+from tasks.training.detector.tracks import TrackKind, window_of
 
 WEIGHT_UNIT = 100
 """Stands for a weight of 1 in the last plane of a keyframe."""
@@ -45,7 +45,7 @@ _MAX_CUT_OUTS = 8  # of a track
 _BORDER_PX = 2  # of a cut-out
 
 
-class Keyframe(NamedTuple):
+class LabelledFrame(NamedTuple):
     """A labelled frame at the working size."""
 
     planes: UInt8[np.ndarray, "H W 8"]
@@ -79,7 +79,7 @@ class LabelledWindow:
         """``frames`` are the positions in the window that may be labelled."""
         self._frames = frames
         self.footage = read_footage(window, max_pixels)
-        self._motion = Motion(self.footage, frames)
+        self._motion = WindowMotion(self.footage, frames)
         key = teachers.key_for(window)
         self._is_from_head = key == teachers.head
         self._ids = [resize_nearest(each, self.footage.size) for each in teacher_ids(window, key)]
@@ -92,7 +92,7 @@ class LabelledWindow:
         ]
         self._is_near = tracks.near_objects(self.teacher, (), self.footage.size, len(self.footage))
         self._probabilities = ProbabilitySpool()
-        self.judged = list[tuple[BoxTrack, Kind]]()
+        self.judged = list[tuple[BoxTrack, TrackKind]]()
 
     def add_tracks(self, network: FrameDetector, min_size_px: float) -> None:
         """Track the objects that a network finds, and judge each; see ``kind_of``."""
@@ -114,7 +114,7 @@ class LabelledWindow:
         """Whether any of the teacher's objects is verified in a labelled frame."""
         return any(not verified.isdisjoint(self._frames) for verified in self._verified)
 
-    def keyframes(self) -> list[Keyframe]:
+    def keyframes(self) -> list[LabelledFrame]:
         """Return the labelled frames."""
         return list(map(self._keyframe, self._frames))
 
@@ -140,10 +140,10 @@ class LabelledWindow:
     def _teacher_labels(self, frame: int) -> Iterator[tuple[int, Region]]:
         return ((n, track[frame]) for n, track in enumerate(self.teacher) if frame in self._verified[n])
 
-    def _keyframe(self, frame: int) -> Keyframe:
+    def _keyframe(self, frame: int) -> LabelledFrame:
         image, plate = self.footage.pair(frame)
         weights = np.where(self._is_changed[frame], _FAR_CHANGE * ~self._is_near, 1.0)
-        boxes = defaultdict[Kind, list[Box]](list)
+        boxes = defaultdict[TrackKind, list[Box]](list)
         for track, kind in self.judged:
             boxes[kind] += [track.boxes[frame]] if frame in track.boxes else []
         for window in map(window_of, boxes["unknown"]):
@@ -153,7 +153,7 @@ class LabelledWindow:
         ids = self._labels(frame, boxes["object"])
         weights[cv2.dilate(ids, _RIM) > 0] = 1
         weights[(self._ids[frame] > 0) & (ids == 0)] = 0
-        return Keyframe(
+        return LabelledFrame(
             planes=np.dstack([image, plate, ids, np.rint(WEIGHT_UNIT * weights).astype(np.uint8)]),
             tone=tone_of(torch.from_numpy(image.copy())[None])[0].numpy(),
             objects=np.reshape([each.centre for each in regions_in(ids).values()], (-1, 2)).astype(float),

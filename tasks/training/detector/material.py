@@ -14,22 +14,22 @@ import numpy as np
 from torch import distributed as dist
 
 from tasks.base.errors import TrainingError
-from tasks.training.detector.labels import CutOut, Keyframe
+from tasks.training.detector.labels import CutOut, LabelledFrame
 
 _Value = TypeVar("_Value")
 
-WindowLabels = tuple[Sequence[Keyframe], Sequence[Sequence[CutOut]]]
+WindowLabels = tuple[Sequence[LabelledFrame], Sequence[Sequence[CutOut]]]
 """The keyframes of a window, and the cut-outs of each of its tracks."""
 
 
 class _Stored(NamedTuple):
-    keyframe: Keyframe
+    keyframe: LabelledFrame
     """Without the rows of its planes."""
     start: int
     num_bytes: int
 
 
-class Material:
+class RoundMaterial:
     """The keyframes of a round, on disk, and the cut-outs of its tracks. All workers must create it together."""
 
     def __init__(self, windows: Iterable[WindowLabels]) -> None:
@@ -54,7 +54,7 @@ class Material:
     def __len__(self) -> int:
         return len(self._keyframes)
 
-    def __getitem__(self, index: int) -> Keyframe:
+    def __getitem__(self, index: int) -> LabelledFrame:
         keyframe, start, num_bytes = self._keyframes[index]
         planes = np.frombuffer(os.pread(self._descriptor, num_bytes, start), np.uint8)
         return keyframe._replace(planes=planes.reshape(-1, *keyframe.planes.shape[1:]))

@@ -26,7 +26,7 @@ _MIN_DIFFERENCE = 2.0  # from a static plate: so many grey levels beyond this mu
 _BLUR_PX = 5
 
 
-class Motion:
+class WindowMotion:
     """How some ``frames`` of footage differ from their plates. Nothing in it is learned."""
 
     def __init__(self, footage: Footage, frames: Sequence[int]) -> None:

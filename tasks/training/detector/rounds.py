@@ -34,7 +34,7 @@ from tasks.training.data.loader import Sample
 from tasks.training.detector import calibration
 from tasks.training.detector.calibration import is_new_camera, remember_field
 from tasks.training.detector.labels import LabelledWindow, Teachers
-from tasks.training.detector.material import Material, WindowLabels, of_all_workers
+from tasks.training.detector.material import RoundMaterial, WindowLabels, of_all_workers
 from tasks.training.detector.samples import compose
 from tasks.visualisation.pictures import contact_sheet, overlay
 
@@ -59,7 +59,7 @@ NO_OBJECTS = (
 class _Batches(Dataset[Sample]):
     """The samples of one worker, by step."""
 
-    def __init__(self, material: Material, side_px: int, seed: int, places: range) -> None:
+    def __init__(self, material: RoundMaterial, side_px: int, seed: int, places: range) -> None:
         self._compose = partial(compose, material, side_px)
         self._seed = seed
         self._places = places
@@ -85,7 +85,7 @@ class DetectorRounds(nn.Module):
         self._sample = sample
         self._teachers = teachers
         self._stride = _stride(sample)
-        self._material: Material | None = None
+        self._material: RoundMaterial | None = None
 
     @property
     def labeller(self) -> Detector:
@@ -152,12 +152,12 @@ class DetectorRounds(nn.Module):
         rows = [[image, overlay(image, label), overlay(image, mask)] for image, label, mask in samples]
         return contact_sheet(rows, height=self.detector.config.crop_px)
 
-    def _label(self, network: FrameDetector | None) -> Material:
+    def _label(self, network: FrameDetector | None) -> RoundMaterial:
         def label(window: Window) -> WindowLabels:
             labelled = self._open(window, _num_trained(window), network)
             return labelled.keyframes(), labelled.cut_outs()
 
-        material = Material(_shared(label, self._sample.training))
+        material = RoundMaterial(_shared(label, self._sample.training))
         if not material.num_labels:
             raise DatasetError(NO_OBJECTS)
         logger.info("%d labels in %d keyframes", material.num_labels, len(material))

@@ -20,8 +20,8 @@ from model.masks.regions import Region
 from model.masks.resize import resize_area, resize_linear
 from model.masks.shapes import Image
 from model.networks.foreground_network import CELL_PX
-from tasks.training.detector.labels import MAX_LABELS, WEIGHT_UNIT, CutOut, Keyframe
-from tasks.training.detector.material import Material
+from tasks.training.detector.labels import MAX_LABELS, WEIGHT_UNIT, CutOut, LabelledFrame
+from tasks.training.detector.material import RoundMaterial
 
 # fractions of the samples
 _ON_OBJECT = 0.5
@@ -59,7 +59,7 @@ class _Crop:
     """By id, with the parts that pasted objects hide."""
 
 
-def compose(material: Material, side_px: int, rng: np.random.Generator) -> dict[str, np.ndarray]:
+def compose(material: RoundMaterial, side_px: int, rng: np.random.Generator) -> dict[str, np.ndarray]:
     """Return a sample for ``Detector.training_loss``."""
     keyframe = material[int(rng.integers(len(material)))]
     crop = _crop(keyframe, side_px, rng)
@@ -90,7 +90,7 @@ def compose(material: Material, side_px: int, rng: np.random.Generator) -> dict[
     }
 
 
-def _crop(keyframe: Keyframe, side_px: int, rng: np.random.Generator) -> _Crop:
+def _crop(keyframe: LabelledFrame, side_px: int, rng: np.random.Generator) -> _Crop:
     """Cut a square around a label, around clutter or anywhere. What lies outside the frame does not count."""
     zoom = _log_uniform(rng, _MIN_ZOOM, 1) if rng.random() < _SHRUNK else math.exp(rng.normal(0, 0.15))
     side = round(side_px / zoom)

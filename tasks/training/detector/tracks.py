@@ -20,7 +20,7 @@ from model.video.registration import Shift, shift_at
 RegionTrack = dict[int, Region]
 """An object of the teacher, by frame."""
 
-Kind = Literal["known", "object", "unknown", "clutter"]
+TrackKind = Literal["known", "object", "unknown", "clutter"]
 """A track of the detector is one of the teacher's, a further object, undecided, or background."""
 
 # Travel is measured in sizes, the square root of a box's area.
@@ -130,7 +130,7 @@ def kind_of(
     is_near: Mask,
     changes: Callable[[Mapping[int, Box]], bool],
     min_size_px: float,
-) -> Kind:
+) -> TrackKind:
     """Judge a track of the detector.
 
     Args:

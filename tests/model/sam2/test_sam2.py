@@ -6,7 +6,7 @@ import torch
 from torch.nn import functional as F
 
 from model.sam2.decoder import Point, decode
-from model.sam2.layers import Layers
+from model.sam2.layers import NamedLayers
 from model.sam2.network import Sam2
 from model.weights import load_state_dict
 from tests.resources.record_sam2 import CLICK, RECORDING, SIDE, STEP, picture
@@ -43,7 +43,7 @@ def test_the_pointer_of_a_mask_prompt_is_that_of_the_single_mask_token(sam2_weig
     state = load_state_dict(sam2_weights)
     image = picture(0)[::4, ::4]
     network = Sam2(state)
-    layers = Layers(state, lambda: None)
+    layers = NamedLayers(state, lambda: None)
     mask = (image[..., 0] > 200).float()
     features = network.encode(image)
     pointers = decode(layers, features, (), layers.conv("mask_downsample", mask[..., None], 4)[..., 0]).pointers

@@ -13,7 +13,7 @@ from model.video import presets
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.chunk import Chunk, Networks, Observer
 from model.video.cues.background_subtraction import BackgroundSubtraction
-from model.video.cues.motion import Motion
+from model.video.cues.motion import MovingPixels
 from model.video.flow import ChunkFlow, FlowConfig
 from model.video.pipelines import Default
 from model.video.predictor import VideoPredictor
@@ -58,7 +58,7 @@ def chunk_of(frames, speed: float = 1.0, camera: CameraMotion | None = None) -> 
 class Measured(Default):
     """The default pipeline with given measurements."""
 
-    given: tuple[Chunk, Motion]
+    given: tuple[Chunk, MovingPixels]
 
     def _scenes(self, *_):
         chunk, motion = self.given
@@ -67,7 +67,7 @@ class Measured(Default):
 
 def context_of(chunk: Chunk, networks: Networks) -> Context:
     """Return what a step gets for a chunk in which nothing moves."""
-    motion = Motion(masks=torch.zeros(len(chunk), *SIZE), is_strong=False)
+    motion = MovingPixels(masks=torch.zeros(len(chunk), *SIZE), is_strong=False)
     return Context(scene=Scene(chunk=chunk, whole=chunk, motion=motion), networks=networks)
 
 

@@ -11,7 +11,7 @@ from model.masks.regions import components
 from model.masks.resize import resize_linear
 from model.masks.shapes import iou
 from model.masks.upsampling import paint_regions
-from model.video.foreground import Detection, ForegroundDetector
+from model.video.foreground import ForegroundDetector, FrameForeground
 from model.video.stream import Stream
 from model.video.tracking.atlas import _extents, pack, tiles_of
 from model.video.tracking.detection import detect
@@ -96,7 +96,7 @@ def test_a_faint_object_or_a_speck_at_the_border_must_move(monkeypatch, left, si
     stream = Stream(bundled_foreground(), 10.0)
     soft = np.zeros(PHOTO.shape[:2], np.float32)
     soft[50 : 50 + side, left : left + side] = level
-    found = (Detection(probability=np.roll(soft, speed * time, 1), shift_px=np.zeros(2)) for time in range(4))
+    found = (FrameForeground(probability=np.roll(soft, speed * time, 1), shift_px=np.zeros(2)) for time in range(4))
     monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
     assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count
 
@@ -106,7 +106,7 @@ def test_in_haze_an_object_must_be_sure_even_if_it_moves(monkeypatch, level, cou
     stream = Stream(bundled_foreground(), 10.0)
     soft = np.zeros(PHOTO.shape[:2], np.float32)
     soft[50:70, 50:70] = level
-    found = (Detection(probability=np.roll(soft, 3 * t, 1), shift_px=np.zeros(2), is_hazy=True) for t in range(4))
+    found = (FrameForeground(probability=np.roll(soft, 3 * t, 1), shift_px=np.zeros(2), is_hazy=True) for t in range(4))
     monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
     assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count
 

@@ -12,7 +12,7 @@ from model.methods.things import Things, ThingsConfig
 from model.types import Segmentation
 from model.video.chunk import Observer
 from model.video.cues.fusion import Fusion, propagate_keyframes
-from model.video.cues.motion import Motion
+from model.video.cues.motion import MovingPixels
 from model.video.cues.objectness import FeatureDiffusion, ObjectnessPrior
 from model.video.masks import Cue
 from model.video.refinement import LearnedRefinement
@@ -35,7 +35,7 @@ def iou(masks: torch.Tensor, truth: torch.Tensor) -> float:
 def result_of(chunk, motion: torch.Tensor, network, *, is_weak: bool = False, stride: int = 3):
     """Return the default pipeline's masks and warning, given the motion masks."""
     pipeline = Measured(
-        given=(chunk, Motion(masks=motion, is_strong=not is_weak)),
+        given=(chunk, MovingPixels(masks=motion, is_strong=not is_weak)),
         objectness=ObjectnessPrior(keyframe_seconds=stride / RATE, min_keyframes=1),
         refinement=LearnedRefinement(),
     )

@@ -12,7 +12,7 @@ import gwm
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
 from tasks.compute.cluster import usable_nodes
-from tasks.compute.devices import select_device, usable
+from tasks.compute.devices import select_device, usable_device
 from tasks.synthetic.random_scenes import random_scene
 
 
@@ -27,7 +27,7 @@ def test_a_gpu_that_torch_can_not_use_is_left_alone(
     monkeypatch.setattr("torch.cuda.is_available", lambda: True)
     monkeypatch.setattr("torch.ones", fail)
     with caplog.at_level(logging.WARNING):
-        assert select_device(Settings(device="auto")) == usable("cuda") == "cpu"
+        assert select_device(Settings(device="auto")) == usable_device("cuda") == "cpu"
     assert "no kernel image is available for execution on the device); networks run on the CPU" in caplog.text
     with pytest.raises(ConfigError, match=r"GWM_DEVICE=cuda, but torch .* cannot use the GPU"):
         select_device(Settings(device="cuda"))
@@ -65,8 +65,13 @@ def test_a_gpu_that_computes_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     ones = torch.ones
     monkeypatch.setattr("torch.cuda.is_available", lambda: True)
     monkeypatch.setattr("torch.ones", lambda size, device: ones(size))
-    assert select_device(Settings(device="auto")) == select_device(Settings(device="cuda")) == usable("cuda") == "cuda"
-    assert select_device(Settings(device="cpu")) == usable("cpu") == "cpu"
+    assert (
+        select_device(Settings(device="auto"))
+        == select_device(Settings(device="cuda"))
+        == usable_device("cuda")
+        == "cuda"
+    )
+    assert select_device(Settings(device="cpu")) == usable_device("cpu") == "cpu"
 
 
 def test_ray_counts_gpus_that_torch_can_not_use() -> None:

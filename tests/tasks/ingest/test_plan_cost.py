@@ -13,9 +13,9 @@ from tasks.ingest.cost import (
     MAX_SAMPLES,
     MIN_SAMPLES,
     SAMPLE_FRAMES,
-    Footage,
+    CostSample,
+    ExpectedSize,
     Range,
-    Sample,
     SampleWorker,
     by_kind,
     choose_samples,
@@ -59,7 +59,7 @@ def test_a_header_promises_rows(
     known: dict[str, float | None], recipe: dict[str, float], num_frames: int | None, seconds: float | None
 ) -> None:
     footage = rows_of(_info(**known), Recipe(schema_version=SCHEMA_VERSION, max_side=320, **recipe))
-    assert footage == Footage(num_frames=num_frames, num_pixels=320 * 240, seconds=seconds)
+    assert footage == ExpectedSize(num_frames=num_frames, num_pixels=320 * 240, seconds=seconds)
 
 
 @pytest.mark.slow
@@ -68,7 +68,7 @@ def test_a_header_promises_rows(
 )
 def test_about_one_percent_is_sampled(number: int, expected: int) -> None:
     videos = _planned(*(str(index) for index in range(number)))
-    footage = {video.source: Footage(num_frames=10, num_pixels=100) for video in videos}
+    footage = {video.source: ExpectedSize(num_frames=10, num_pixels=100) for video in videos}
     chosen = choose_samples(videos, footage)
     assert len(set(chosen)) == len(chosen) == expected
 
@@ -76,11 +76,11 @@ def test_about_one_percent_is_sampled(number: int, expected: int) -> None:
 def test_kinds_of_work_are_counted_apart_and_the_range_is_that_of_the_samples() -> None:
     new = _planned("cheap", "dear")
     copied = _planned("copied")
-    footage = {video.source: Footage(num_frames=10, num_pixels=100) for video in (*new, *copied)}
+    footage = {video.source: ExpectedSize(num_frames=10, num_pixels=100) for video in (*new, *copied)}
     samples = {
-        "/f/cheap.mp4": Sample(num_frames=5, num_pixels=100, seconds=1, num_bytes=50),
-        "/f/dear.mp4": Sample(num_frames=5, num_pixels=100, seconds=3, num_bytes=250),
-        "/f/copied.mp4": Sample(num_frames=4, num_pixels=100, seconds=0.1, num_bytes=100),
+        "/f/cheap.mp4": CostSample(num_frames=5, num_pixels=100, seconds=1, num_bytes=50),
+        "/f/dear.mp4": CostSample(num_frames=5, num_pixels=100, seconds=3, num_bytes=250),
+        "/f/copied.mp4": CostSample(num_frames=4, num_pixels=100, seconds=0.1, num_bytes=100),
     }
     cost = total_cost([new, copied], footage, samples, 2)
     assert cost.worker_seconds == Range(low=21, expected=41, high=61)

@@ -20,7 +20,7 @@ from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
 from tasks.inspection.detection import outlines_in
 from tasks.inspection.detection_frames import (
     SPLITS,
-    Frame,
+    TimedFrame,
     _frames_with_whole_objects,
     is_doubtful,
     split_frames,
@@ -162,7 +162,7 @@ def test_doubtful_objects(areas, at_border, whole, expected):
 
 def videos(snapshot, lengths):
     clips = [replace(snapshot.clips[0], video_id=f"{number:02d}") for number in range(len(lengths))]
-    return [[Frame(clip, at, at / 4) for at in range(length)] for clip, length in zip(clips, lengths, strict=True)]
+    return [[TimedFrame(clip, at, at / 4) for at in range(length)] for clip, length in zip(clips, lengths, strict=True)]
 
 
 def test_clips_share_the_budget(snapshot):

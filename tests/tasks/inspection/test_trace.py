@@ -14,7 +14,7 @@ from PIL import Image
 from tasks.base.errors import DatasetError, InputError, ModelNotFoundError
 from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset
-from tasks.inspection.trace import Link, Trace, trace
+from tasks.inspection.trace import LineageStep, Trace, trace
 from tasks.registry.model_files import Provenance
 from tasks.segmentation.provenance import read_chunk
 from tasks.segmentation.results.png import png_bytes
@@ -55,7 +55,7 @@ def segment_with(root: Path, video: Path, provenance: Provenance) -> None:
     segment([str(video)], in_memory(model, reference="models:/fox/3"), root / "masks")
 
 
-def links(found: Trace) -> dict[str, Link]:
+def links(found: Trace) -> dict[str, LineageStep]:
     return {link.kind: link for link in found.links}
 
 

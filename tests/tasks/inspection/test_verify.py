@@ -22,7 +22,7 @@ from tasks.dataset.snapshot import StoredVideo
 from tasks.dataset.writer import FrameRow
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
-from tasks.inspection.rebuild import MAX_FLOW_DIFFERENCE_PX, Comparison, RebuildJob, RebuildWorker, VideoToRebuild
+from tasks.inspection.rebuild import MAX_FLOW_DIFFERENCE_PX, FrameDifferences, RebuildJob, RebuildWorker, VideoToRebuild
 from tasks.inspection.shards import Problem, check_shards
 from tasks.inspection.verify import choose_sample, sample_size, verify_dataset
 from tasks.storage.hashing import hash_bytes
@@ -210,7 +210,7 @@ def flow_off_by(pixels: float) -> bytes:
 )
 def test_tolerances_are_where_they_are_said_to_be(changes: dict[str, object], kinds: set[str]) -> None:
     stored = {**vars(row()), "flow_p1": row().flows[1], "flow_m1": None}
-    comparison = Comparison()
+    comparison = FrameDifferences()
     comparison.add(stored, row(**changes))
     assert comparison.differences.keys() == kinds
     comparison.add(None, row())

@@ -20,7 +20,7 @@ from tasks.registry import digest
 from tasks.registry.bundled import realtime_files
 from tasks.registry.model_files import read_model_files
 from tasks.weights.bundled import CLICK_NETWORK, DETECTOR_NETWORK, MOTION_MODEL, THINGS_MODEL
-from tasks.weights.catalogue import CLICK_WEIGHTS, NAMED_WEIGHTS
+from tasks.weights.catalogue import NAMED_WEIGHTS, SAM2_WEIGHTS
 from tests.tasks.support.tiny_models import saved_model
 
 BUNDLED = MOTION_MODEL.parent
@@ -82,7 +82,7 @@ def test_no_path_is_in_the_digest(request: pytest.FixtureRequest) -> None:
 def test_sam2_and_the_release_are_in_the_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = PredictorSpec(preset=replace(presets.DEFAULT, sam2=Sam2Tracking()))
     digests = {spec.digest}
-    monkeypatch.setitem(NAMED_WEIGHTS, CLICK_WEIGHTS, replace(NAMED_WEIGHTS[CLICK_WEIGHTS], sha256="0" * 64))
+    monkeypatch.setitem(NAMED_WEIGHTS, SAM2_WEIGHTS, replace(NAMED_WEIGHTS[SAM2_WEIGHTS], sha256="0" * 64))
     digests.add(replace(spec).digest)
     monkeypatch.setattr("tasks.prediction.spec.RELEASE", "9.0.0")
     assert replace(spec).digest not in digests

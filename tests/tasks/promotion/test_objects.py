@@ -6,7 +6,7 @@ import pytest
 
 from model.video.footage import Footage
 from tasks.promotion.objects import ObjectScoring
-from tasks.training.detector.motion import Motion
+from tasks.training.detector.motion import WindowMotion
 
 SIZE = (144, 256)
 FRAMES = range(20)
@@ -43,7 +43,7 @@ TEACHER = model((UPPER, LOWER), LARGE)
 def scoring():
     yard = cv2.resize(np.random.default_rng(0).integers(40, 110, (18, 32, 3), np.uint8), SIZE[::-1])
     images = [np.where(truth_at(frame)[..., None] > 0, np.uint8([240, 80, 40]), yard) for frame in FRAMES]
-    return ObjectScoring(Motion(Footage(images, 10.0, SIZE[0] * SIZE[1]), [15, 17, 19]), TEACHER)
+    return ObjectScoring(WindowMotion(Footage(images, 10.0, SIZE[0] * SIZE[1]), [15, 17, 19]), TEACHER)
 
 
 def halved(ids):

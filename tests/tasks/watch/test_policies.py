@@ -9,7 +9,7 @@ import pytest
 from tasks.base.errors import InputError
 from tasks.watch.notices import Notices
 from tasks.watch.policies import SAMPLE_SECONDS, GapFinder, parse_size, retry_seconds, sample_path
-from tasks.watch.records import Status, file_name
+from tasks.watch.records import CameraStatus, file_name
 from tasks.watch.sources import Camera
 from tasks.watch.workers import assign_cameras
 
@@ -45,7 +45,9 @@ def test_every_time_without_frames_is_one_gap() -> None:
     finder = GapFinder({"gate": NOON - 100}, NOON)
     steps = [("offline", None, "refused"), ("offline", None, "later"), ("live", 5, ""), ("live", 6, "")]
     steps += [("offline", 6.5, "ended"), ("live", 7.5, ""), ("live", 20, ""), ("offline", 21, "timeout")]
-    statuses = [Status(camera="gate", state=state, clock=at and NOON + at, detail=why) for state, at, why in steps]
+    statuses = [
+        CameraStatus(camera="gate", state=state, clock=at and NOON + at, detail=why) for state, at, why in steps
+    ]
     gaps = [gap for status in statuses for gap in finder.update(status)] + finder.finish(NOON + 30)
     assert [(gap.start.timestamp() - NOON, gap.end.timestamp() - NOON, gap.reason) for gap in gaps] == [
         (-100, 0, "gwm watch was not running"),
@@ -59,9 +61,11 @@ def test_every_time_without_frames_is_one_gap() -> None:
 def test_an_outage_and_an_overload_are_said_once() -> None:
     notices = Notices((said := []).append)
     for second in range(5):
-        notices.update(Status(camera="gate", state="offline", detail="Connection refused"), second)
+        notices.update(CameraStatus(camera="gate", state="offline", detail="Connection refused"), second)
     for second in range(100):
-        notices.update(Status(camera="gate", state="live", num_analysed=6 * second, num_dropped=4 * second), second)
+        notices.update(
+            CameraStatus(camera="gate", state="live", num_analysed=6 * second, num_dropped=4 * second), second
+        )
     assert [text.partition(" to ")[0] for text in said] == [
         "gate: Connection refused; reconnecting",
         "gate: connected",

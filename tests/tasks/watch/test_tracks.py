@@ -10,7 +10,7 @@ import pytest
 
 from tasks.watch.records import Event
 from tasks.watch.regions import Regions, contains
-from tasks.watch.tracks import EventDetector, EventRules, Moment, Sighting
+from tasks.watch.tracks import EventDetector, EventRules, EventSighting, Moment
 
 LINE = Regions(lines={"gate": ((0.2, 0.5), (0.8, 0.5))})
 NOON = 1_700_000_000.0
@@ -22,7 +22,9 @@ def events_of(feet: Sequence, regions: Regions = LINE, confidence: float = 0.95,
     started = []
     for frame, foot in enumerate(feet):
         x, y = (0, 0) if foot is None else foot
-        seen = {} if foot is None else {7: Sighting((x - 0.05, y - 0.1, 0.1, 0.1), (x, y - 0.05), 0.01, confidence)}
+        seen = (
+            {} if foot is None else {7: EventSighting((x - 0.05, y - 0.1, 0.1, 0.1), (x, y - 0.05), 0.01, confidence)}
+        )
         new, ended = detector.update(Moment(frame / 10, NOON + frame / 10), seen, {7}, regions)
         started += new
         assert ended == []
@@ -66,7 +68,7 @@ def test_a_brief_passage_may_have_begun_between_two_quiet_frames(num_frames: int
     detector = EventDetector(EventRules())
     detector.update(Moment(0, NOON), {}, set(), LINE)
     for frame in range(num_frames):
-        seen = Sighting((0.3 * frame, 0.1, 0.2, 0.2), (0.3 * frame + 0.1, 0.2), 0.04, 0.95)
+        seen = EventSighting((0.3 * frame, 0.1, 0.2, 0.2), (0.3 * frame + 0.1, 0.2), 0.04, 0.95)
         detector.update(Moment(0.33 + frame / 10, NOON), {1: seen}, {1}, LINE)
     assert len(detector.end([1])) == is_event
 
@@ -77,7 +79,7 @@ def test_a_thin_object_must_move_as_a_whole(step: float, growth: float, is_event
     for frame in range(12):
         top = step * frame
         length = 0.3 + growth * frame
-        seen = Sighting((0.5, top, 0.02, length), (0.51, top + length / 2), 0.02 * length, 0.95, is_thin=True)
+        seen = EventSighting((0.5, top, 0.02, length), (0.51, top + length / 2), 0.02 * length, 0.95, is_thin=True)
         detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, LINE)
     assert len(detector.end([1])) == is_event
 
@@ -110,7 +112,7 @@ def test_hidden_legs_do_not_cross_a_line() -> None:
     for frame in range(20):
         x = 0.25 + frame / 50
         height = 0.06 if frame in (9, 10) else 0.16
-        seen = Sighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
+        seen = EventSighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
         detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, LINE)
     assert detector.end([1])[0].event("yard", "model", has_ended=True).crossings == ()
 
@@ -121,7 +123,7 @@ def test_an_object_whose_legs_are_hidden_crosses_a_vertical_line() -> None:
     for frame in range(14):
         x = 0.25 + frame / 50
         height = 0.06 if frame > 10 else 0.16
-        seen = Sighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
+        seen = EventSighting((x, 0.4, 0.04, height), (x + 0.02, 0.4 + height / 2), 0.04 * height, 0.95)
         detector.update(Moment(frame / 10, NOON), {1: seen}, {1}, regions)
     assert len(detector.end([1])[0].event("yard", "model", has_ended=True).crossings) == 1
 

@@ -18,10 +18,10 @@ from model.masks.regions import regions_in
 from model.methods.detector import Detector
 from model.methods.detector_network import FrameDetector
 from model.networks.frozen_vit import FrozenVit
+from model.video.background import temporal_median
 from model.video.detection import find_from_middle
 from model.video.detector_stream import DetectorStream
 from model.video.familiarity import NEW_CAMERA, UNFAMILIAR, UNTESTED, why_unsuited
-from model.video.footage import temporal_median
 from model.video.objects import find_objects
 from model.video.plate import RunningPlate
 from model.weights import load_state_dict

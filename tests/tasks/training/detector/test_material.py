@@ -10,11 +10,11 @@ import torch.multiprocessing
 from torch import distributed as dist
 
 from tasks.base.errors import TrainingError
-from tasks.training.detector.labels import Keyframe
-from tasks.training.detector.material import Material
+from tasks.training.detector.labels import LabelledFrame
+from tasks.training.detector.material import RoundMaterial
 
 PLANES = [np.random.default_rng(side).integers(256, size=(side, 40, 8), dtype=np.uint8) for side in (16, 32, 16)]
-WINDOWS = [([Keyframe(each, np.zeros(2), np.zeros((1, 2)), np.zeros((0, 2)))], []) for each in PLANES]
+WINDOWS = [([LabelledFrame(each, np.zeros(2), np.zeros((1, 2)), np.zeros((0, 2)))], []) for each in PLANES]
 
 
 def open_files():
@@ -25,7 +25,7 @@ def open_files():
 
 def test_keyframes_of_several_sizes_come_back_and_their_file_ends_with_them():
     before = open_files()
-    material = Material(WINDOWS)
+    material = RoundMaterial(WINDOWS)
     assert all(np.array_equal(material[index].planes, each) for index, each in enumerate(PLANES))
     assert len(open_files() - before) == 1
     del material
@@ -37,7 +37,7 @@ def test_a_full_folder_is_named():
     resource.setrlimit(resource.RLIMIT_FSIZE, (6000, limits[1]))
     try:
         with pytest.raises(TrainingError, match=r"do not fit into .* set TMPDIR"):
-            Material(WINDOWS)
+            RoundMaterial(WINDOWS)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
@@ -45,7 +45,7 @@ def test_a_full_folder_is_named():
 def worker(rank, rendezvous):
     os.environ["GLOO_SOCKET_IFNAME"] = "lo"
     dist.init_process_group("gloo", init_method=f"file://{rendezvous}", rank=rank, world_size=2)
-    material = Material(WINDOWS)
+    material = RoundMaterial(WINDOWS)
     files = [None, None]
     dist.all_gather_object(files, open_files())
     assert files[0] == files[1]
