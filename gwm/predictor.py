@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from numpy.typing import ArrayLike
 
-from gwm.clip import ReadableClip
+from gwm.clip import Clip
 from gwm.entry import entry_point
 from gwm.stream import Prediction, Stream
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
     from gwm.request import ClipRequest
-    from tasks.prediction.clips import ReadableClip as Footage
+    from tasks.prediction.clips import ReadableClip
     from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 
 logger = logging.getLogger("gwm")
@@ -98,7 +98,7 @@ class Predictor:
         min_seconds: float | None = None,
         fps: float | None = None,
         on_progress: Callable[[float], None] | None = None,
-    ) -> ReadableClip:
+    ) -> Clip:
         """Segment one clip into a result folder. The arguments, the result and the errors are those of `segment`."""
         from gwm.request import clip_request
 
@@ -156,7 +156,7 @@ class Predictor:
         loaded = self._loaded.with_limits(ObjectOptions(**check.as_numbers(min_size=min_size)))
         return Stream(LiveSegmenter(loaded.predictor, check.as_numbers(fps=fps)["fps"]))
 
-    def _predict(self, clip: Footage, loaded: LoadedPredictor) -> Iterator[Prediction]:
+    def _predict(self, clip: ReadableClip, loaded: LoadedPredictor) -> Iterator[Prediction]:
         from tasks.prediction.clips import predict_clip
         from tasks.segmentation.objects import object_boxes
         from tasks.segmentation.runs.warnings import Findings
@@ -175,7 +175,7 @@ class Predictor:
         if warning := findings.warning(predictor.config.track_filter):
             logger.warning("%s", warning)
 
-    def _segment(self, request: ClipRequest) -> ReadableClip:
+    def _segment(self, request: ClipRequest) -> Clip:
         from tasks.footage.frames import DecodeOptions
         from tasks.segmentation.runs.clip_run import SegmentOptions
         from tasks.segmentation.runs.segment import segment
@@ -192,9 +192,7 @@ class Predictor:
         ).clips
         if card.doubt:
             logger.warning("%s: %s", card.name, card.doubt)
-        return ReadableClip(
-            source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri
-        )
+        return Clip(source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri)
 
 
 def describe(model: str | None, max_pixels: int | None = None, **flags: bool) -> PredictorSpec:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 import cv2
@@ -58,7 +59,7 @@ def estimate_background(samples: UInt8[np.ndarray, "n h w 3"], excluded: Bool[np
     return Background(plate=plate, spread=quantile(deviations, _SPREAD_QUANTILE), support=support)
 
 
-def temporal_median(images: Sequence[np.ndarray]) -> np.ndarray:
+def temporal_median(images: Iterable[np.ndarray]) -> np.ndarray:
     """Return the median of a few images by half of a bubble sort, which is many times as fast as ``np.median``."""
     ordered = list(images)
     for end in range(len(ordered) - 1, len(ordered) // 2 - 1, -1):

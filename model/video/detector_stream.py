@@ -12,10 +12,10 @@ from model.masks.resize import resize_fast
 from model.masks.shapes import Image
 from model.methods.detector import Detector, working_size
 from model.networks.small_unet import folded
-from model.video.background import IDENTITY, match_exposure, warp_affine
+from model.video.background import IDENTITY, match_exposure, temporal_median, warp_affine
 from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import Stabiliser
-from model.video.footage import temporal_median, zoomed_shift, zoomed_transform
+from model.video.footage import zoomed_shift, zoomed_transform
 from model.video.foreground import ForegroundDetection
 from model.video.objects import as_detections, find_objects, painted, scores_of, track_score, within
 from model.video.registration import Shift, register

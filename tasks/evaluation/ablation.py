@@ -26,7 +26,7 @@ from tasks.evaluation.evaluate import describe_model
 from tasks.evaluation.job import ClusteringBaseline
 from tasks.experiment.config import ExperimentConfig
 from tasks.storage.location import Location, location
-from tasks.training.driver.run import default_training_id, generated_id
+from tasks.training.driver.run import generated_id
 from tasks.weights.features import MergingFeatures
 
 GWM_PROCEDURE = (
@@ -207,9 +207,7 @@ def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) 
         own = request.datasets.get(row.estimator or "")
         given = open_dataset(own) if own else reference
         config = resolve(experiment, overrides)
-        scores = location(scores_file(default_training_id(config, given.uri, given.version), row))
-        if not scores.exists() or scores.modified() < given.created:  # earlier releases ignored the footage
-            scores = location(scores_file(generated_id(config, [given.pin], None), row))
+        scores = location(scores_file(generated_id(config, [given.pin], None), row))
         return PlannedRow(
             row=row,
             experiment=experiment,

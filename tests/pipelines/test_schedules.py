@@ -14,10 +14,11 @@ from tasks.base.settings import Settings
 from tasks.compute.devices import select_device
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.publish import publish
+from tasks.dataset.snapshot import DatasetPin
 from tasks.experiment.config import available_presets, load_experiment
 from tasks.footage.discovery import discover
 from tasks.storage.location import location
-from tasks.training.driver.run import default_training_id
+from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import train
 from tasks.training.state.run_folder import RunFolder, Training, TrainingProgress
 from tasks.weights.catalogue import NAMED_WEIGHTS
@@ -47,7 +48,7 @@ def interrupt(dataset: str, prefix: str = "") -> RunFolder:
     """Record a training on version 0 that has no result."""
     config = load_experiment("debug", EXPERIMENTS, SHORT)
     settings = load_settings()
-    name = prefix + default_training_id(config, dataset, 0)
+    name = prefix + generated_id(config, [DatasetPin(uri=dataset, version=0)], None)
     run = RunFolder(root=location(settings.runs_root) / name)
     run.agree(Training(experiment=config, datasets=(open_dataset(dataset, 0).pin,)))
     run.claim("attempt")

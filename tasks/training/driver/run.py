@@ -55,18 +55,6 @@ def generated_id(experiment: ExperimentConfig, datasets: Sequence[DatasetPin], i
     return f"{experiment.name}-v{first.version}-{hashlib.sha256(what.encode()).hexdigest()[:12]}"
 
 
-def default_training_id(
-    experiment: ExperimentConfig,
-    dataset_uri: str,
-    dataset_version: int,
-    initial_model: str | None = None,
-    joint: Sequence[DatasetPin] = (),
-) -> str:
-    """Return the id of earlier releases, which ignores the footage. It finds the same run as ``generated_id``."""
-    others = [DatasetPin(uri=pin.uri, version=pin.version) for pin in joint]
-    return generated_id(experiment, [DatasetPin(uri=dataset_uri, version=dataset_version), *others], initial_model)
-
-
 def pin_datasets(datasets: Sequence[tuple[str, int | None]]) -> tuple[DatasetPin, ...]:
     """Fix the version of every dataset; raise ConfigError when one is named twice."""
     pins = tuple(pin_dataset(uri, version) for uri, version in datasets)

@@ -21,7 +21,7 @@ from tasks.evaluation.evaluate import describe_model
 from tasks.registry.model_files import load_model
 from tasks.registry.runs import mlflow_client
 from tasks.training.data.loader import TrainingLoader
-from tasks.training.driver.run import default_training_id
+from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import TrainingResult, train
 from tests.tasks.support.training_data import (
     flow_of,
@@ -128,8 +128,8 @@ def test_the_same_call_resumes_and_a_different_one_is_refused(
 
 def test_ids_tell_joint_trainings_apart() -> None:
     pin = DatasetPin(uri="b", version=3)
-    alone = default_training_id(JOINT, "a", 0)
-    joint = default_training_id(JOINT, "a", 0, None, [pin])
+    alone = generated_id(JOINT, [DatasetPin(uri="a", version=0)], None)
+    joint = generated_id(JOINT, [DatasetPin(uri="a", version=0), pin], None)
     assert alone != joint
-    assert joint != default_training_id(JOINT, "a", 0, None, [DatasetPin(uri="b", version=4)])
-    assert alone == default_training_id(JOINT, "a", 0, None, [])
+    assert joint != generated_id(JOINT, [DatasetPin(uri="a", version=0), DatasetPin(uri="b", version=4)], None)
+    assert alone == generated_id(JOINT, [DatasetPin(uri="a", version=0)], None)

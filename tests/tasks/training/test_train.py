@@ -14,13 +14,14 @@ import pytest
 from tasks.base.errors import ConfigError, DatasetError, ModelNotFoundError, TrainingError
 from tasks.base.release import VERSION
 from tasks.base.settings import Settings
+from tasks.dataset.snapshot import DatasetPin
 from tasks.experiment.config import ExperimentConfig
 from tasks.registry.model_files import load_model
 from tasks.registry.registry import resolve_model
 from tasks.registry.runs import mlflow_client
 from tasks.registry.versions import list_models
 from tasks.storage.location import location
-from tasks.training.driver.run import default_training_id
+from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import TrainingResult, train
 from tasks.training.state.checkpoint import list_checkpoint_steps
 from tasks.training.state.run_folder import ProgressWatcher, RunFolder, TrainingProgress, discard_idle_trainings
@@ -221,14 +222,14 @@ def test_other_settings_under_the_same_id_are_refused(
 
 def test_default_ids_follow_what_decides_the_outcome() -> None:
     ids = {
-        default_training_id(EXPERIMENT, "a", 0),
-        default_training_id(tiny_experiment(num_steps=13), "a", 0),
-        default_training_id(EXPERIMENT, "b", 0),
-        default_training_id(EXPERIMENT, "a", 1),
-        default_training_id(EXPERIMENT, "a", 0, "models:/tiny/1"),
+        generated_id(EXPERIMENT, [DatasetPin(uri="a", version=0)], None),
+        generated_id(tiny_experiment(num_steps=13), [DatasetPin(uri="a", version=0)], None),
+        generated_id(EXPERIMENT, [DatasetPin(uri="b", version=0)], None),
+        generated_id(EXPERIMENT, [DatasetPin(uri="a", version=1)], None),
+        generated_id(EXPERIMENT, [DatasetPin(uri="a", version=0)], "models:/tiny/1"),
     }
     assert len(ids) == 5
-    assert default_training_id(EXPERIMENT, "a", 0) in ids
+    assert generated_id(EXPERIMENT, [DatasetPin(uri="a", version=0)], None) in ids
     assert all(name.startswith("tiny-v") for name in ids)
 
 
