@@ -55,7 +55,7 @@ with ray_session(Settings()):
 """
 _STATE = """
 import json, os
-from tasks.dataset import open_dataset
+from tasks.dataset.catalog import open_dataset
 from tasks.dataset.masks import read_masks
 found = open_dataset(os.environ["GWM_DATASET"])
 print(json.dumps({

@@ -7,7 +7,6 @@ no human mask or click is needed.
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -28,7 +27,6 @@ from model.segments import soft_iou
 from recipes.data import pseudo_labelled_clips
 from recipes.small_networks import save_network, train_network
 from tasks.base.errors import InputError
-from tasks.registry.model_files import load_things_model
 from tasks.review.local_edits.clicks import CLICK_INPUT_SIZE, build_network, click_input, network_inputs, roi_features
 
 _FRAMES_PER_CLIP = 3
@@ -179,18 +177,3 @@ def _draw_sample(
         )
         target = torch.from_numpy(error).float()
         return (inputs.flip(-1), target.flip(-1)) if random.random() < 0.5 else (inputs, target)
-
-
-def main(arguments: list[str] | None = None) -> None:
-    """Train the click network on existing results of gwm segment, and write its weights."""
-    parser = argparse.ArgumentParser(prog="python -m tasks.review.learn_clicks", description=main.__doc__)
-    parser.add_argument("results", type=Path, help="folder that gwm segment wrote")
-    parser.add_argument("weights", type=Path, help="file to write")
-    parser.add_argument("--steps", type=int, default=_NUM_STEPS)
-    options = parser.parse_args(arguments)
-    recipe = {"recipe": "click_network", "results": str(options.results)}
-    train_click_network(options.results, load_things_model(), options.weights, recipe, num_steps=options.steps)
-
-
-if __name__ == "__main__":
-    main()

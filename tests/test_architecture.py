@@ -127,8 +127,8 @@ def test_model_runs_without_the_other_libraries() -> None:
         ("model.networks.unet", "from tasks.base.errors import StorageError", "model/ may import"),
         ("model.networks.unet", "def f():\n    import numba", "belongs in model.compiled only"),
         ("model.optical_flow.raft", "from . import types", "relative imports"),
-        ("tasks.training._train", "import prefect.artifacts", "knows neither Prefect"),
-        ("tasks.training._train", "from pipelines import cli", "knows neither Prefect"),
+        ("tasks.training.train", "import prefect.artifacts", "knows neither Prefect"),
+        ("tasks.training.train", "from pipelines import cli", "knows neither Prefect"),
         ("pipelines.train", "def f():\n    import ray.train", "reaches Ray through tasks/"),
         ("pipelines.train", "from model.methods import gwm", "go through tasks/"),
     ],
@@ -142,7 +142,7 @@ def test_a_wrong_import_is_found(module: str, source: str, reason: str) -> None:
     ("module", "source"),
     [
         ("model.optical_flow.dis", "import cv2, math"),
-        ("tasks.training._train", "import ray\nfrom model.types import FramePair"),
+        ("tasks.training.train", "import ray\nfrom model.types import FramePair"),
         (
             "pipelines.train",
             "from prefect import flow\nfrom model.errors import GwmError\nfrom tasks import train",
@@ -170,8 +170,8 @@ def test_a_question_for_the_method_is_found() -> None:
     questions = ['config.name == "amd"', 'kind in ("gwm", "amd")', 'match kind:\n    case "amd":\n        pass']
     questions.append("from model.methods.amd import Amd")
     for source in questions:
-        (complaint,) = method_complaints({"tasks.training._loop": source, "model.methods.amd": source}, {"amd"})
-        assert complaint.startswith("tasks.training._loop:")
+        (complaint,) = method_complaints({"tasks.training.loop": source, "model.methods.amd": source}, {"amd"})
+        assert complaint.startswith("tasks.training.loop:")
     assert method_complaints({"pipelines.train": 'build("amd")\nname == "raft"'}, {"amd"}) == []
 
 

@@ -121,7 +121,7 @@ RAY_FIRST = """
 import ray
 from ray._raylet import AuthenticationMode, get_authentication_mode
 assert get_authentication_mode() == AuthenticationMode.DISABLED
-from pipelines.runtime import prepare_ray_driver
+from pipelines.runtime.environment import prepare_ray_driver
 from tasks.compute.cluster import ray_session
 from tasks.base.settings import Settings
 prepare_ray_driver(settings := Settings(ray_cpus=1))

@@ -32,7 +32,7 @@ AWAY_SECONDS = 3.0
 OVERRIDES = ["data.gaps=[1,-1]", "optimisation.num_steps=12"]
 WORK = """
 import sys
-from pipelines import _training_steps as steps, ingest, train
+from pipelines import training_steps as steps, ingest, train
 from tasks.ingest.publisher import Publisher
 
 def say(word):

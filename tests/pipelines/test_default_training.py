@@ -251,7 +251,7 @@ def test_a_champion_with_frozen_convolutions_is_followed_by_a_training_from_the_
     champion = load_experiment("gwm", EXPERIMENTS, ["method.dino.decoder=upsampling", "optimisation.seed=7"])
     wanted = load_experiment("gwm", EXPERIMENTS, inherited_overrides(champion, preset))
     assert (wanted.method, wanted.optimisation.seed) == (preset.method, 7)
-    assert not can_fine_tune(champion, wanted, lambda: True)
+    assert not can_fine_tune(champion, wanted)
     assert plan_training(wanted).bundled().experiment.method.dino.decoder == "upsampling"
 
 

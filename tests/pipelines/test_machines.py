@@ -97,7 +97,7 @@ def write_database(folder: Path, revision: str) -> None:
 
 FLOW = """
 from pipelines.priority import yield_cpus
-from pipelines.runtime import load_settings, prepare_environment
+from pipelines.runtime.environment import load_settings, prepare_environment
 prepare_environment(load_settings())
 from prefect import flow
 flow(lambda: None, name="nothing")()

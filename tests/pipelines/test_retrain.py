@@ -14,6 +14,7 @@ from prefect.testing.cli import invoke_and_assert
 
 from pipelines import request, retrain
 from pipelines.request import training_id_prefix
+from pipelines.resolve import resolve
 from pipelines.retrain import check_request, retrain_on_new_footage
 from pipelines.runtime.environment import load_settings
 from pipelines.train import train_gwm
@@ -107,7 +108,7 @@ def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeyp
 def challenger_of(champion: str | None, dataset: str, overrides: list[str], preset: str = "auto") -> TrainingRun:
     retraining = request.Retraining(name="cats", champion=champion)
     wanted = request.TrainingRequest(datasets=[(dataset, 0)], preset=preset, overrides=overrides, retraining=retraining)
-    return request.resolve(wanted, load_settings())
+    return resolve(wanted, load_settings())
 
 
 def test_a_champion_of_another_architecture_is_not_fine_tuned(tmp_path: Path) -> None:

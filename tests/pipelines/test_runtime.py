@@ -55,7 +55,7 @@ def test_a_person_reads_why_the_work_waits(tmp_path: Path) -> None:
     """Prefect's console is silent for commands, also about warnings of others."""
     code = """
 import logging
-from pipelines.runtime import load_settings, prepare_environment, show_warnings
+from pipelines.runtime.environment import load_settings, prepare_environment, show_warnings
 prepare_environment(load_settings())
 show_warnings()
 import prefect.main
@@ -94,7 +94,7 @@ def test_a_running_prefect_server_is_used(tmp_path: Path) -> None:
 def test_the_environment_is_prepared_before_libraries_read_it() -> None:
     code = """
 import sys
-from pipelines.runtime import load_settings, prepare_environment
+from pipelines.runtime.environment import load_settings, prepare_environment
 prepare_environment(load_settings())
 assert not {"prefect", "ray", "mlflow", "rich"} & set(sys.modules)
 """

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from pipelines import request, retrain
+from pipelines.resolve import resolve
 from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
 from tasks.base.errors import ConfigError, StorageError, TrainingError
@@ -22,7 +23,6 @@ from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import train
 from tasks.training.state.run_folder import RunFolder, Training, TrainingProgress
 from tasks.weights.catalogue import NAMED_WEIGHTS
-from tasks.weights.fetch import imported_path
 from tests.pipelines.test_retrain import decision_on
 from tests.tasks.support.training_data import GAPS, write_clip, write_dataset
 
@@ -41,7 +41,7 @@ def grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 def resolved(dataset: str, version: int | None = None, **fields):
     wanted = request.TrainingRequest(datasets=[(dataset, version)], **{"preset": "debug", "overrides": SHORT, **fields})
-    return request.resolve(wanted, load_settings())
+    return resolve(wanted, load_settings())
 
 
 def interrupt(dataset: str, prefix: str = "") -> RunFolder:
@@ -117,16 +117,6 @@ def test_every_preset_names_a_backbone_that_can_be_downloaded() -> None:
     for preset in available_presets(EXPERIMENTS):
         weights = getattr(load_experiment(preset, EXPERIMENTS).method, "backbone_weights", None)
         assert weights is None or weights in NAMED_WEIGHTS, preset
-
-
-def test_imas_starts_from_the_authors_file_where_it_was_imported(
-    grown: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path))
-    file = imported_path("densecl_r50_imagenet_200ep", tmp_path)
-    file.parent.mkdir()
-    file.touch()
-    assert resolved(grown, preset="imas").stages[0].method.backbone_weights == file.stem
 
 
 def test_the_driver_of_a_gpu_cluster_needs_no_gpu(monkeypatch: pytest.MonkeyPatch) -> None:

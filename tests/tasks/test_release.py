@@ -40,7 +40,7 @@ def test_versions_of_a_checkout_a_shallow_clone_and_an_archive(tmp_path: Path) -
 
 def test_the_sources_of_the_release_need_no_tag_and_no_git(tmp_path: Path) -> None:
     checkout = tmp_path / "checkout"
-    (checkout / "tasks").mkdir(parents=True)
+    (checkout / "tasks/base").mkdir(parents=True)
     git(checkout, "init")
     for name in ("code.py", "preset.yaml", "head.safetensors"):
         (checkout / "tasks" / name).write_text("1")

@@ -82,7 +82,7 @@ def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_pa
     torch.testing.assert_close(shared.features, alone.features, atol=5e-3, rtol=0)
     torch.testing.assert_close(shared.objectness, alone.objectness, atol=1e-3, rtol=0)
     with patch.object(PatchFeatures, "tokens", autospec=True, side_effect=PatchFeatures.tokens) as backbone:
-        TrainedCue().correct(chunk, ProbabilitySpool(seeds), (), model, shared)
+        TrainedCue().correct(chunk, ProbabilitySpool(seeds), model, shared)
     assert backbone.call_count == num_passes
 
 

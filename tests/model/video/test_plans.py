@@ -94,9 +94,8 @@ def test_samples_get_no_self_training(facts, self_trains):
     assert (step.self_training is not None) == self_trains
 
 
-@pytest.mark.parametrize("settings", [{"adds_proposals": False}, {"paused_objects": None}])
-def test_a_step_that_is_switched_off_is_left_out(settings):
-    pipeline = presets.DEFAULT.with_settings(small_objects=None, **settings).pipeline
+def test_a_step_that_is_switched_off_is_left_out():
+    pipeline = presets.DEFAULT.with_settings(small_objects=None, adds_proposals=False).pipeline
     assert [step.name for step in pipeline._plan(MOVING)] == ["SeedFromMotion", "CompleteByAppearance"]
 
 

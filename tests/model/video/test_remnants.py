@@ -42,7 +42,9 @@ def test_the_predictor_leaves_no_object_of_one_pixel(monkeypatch):
     monkeypatch.setattr(CrfRefinement, "refine", one_pixel)
     plain = predictor_of()
     limits = replace(plain.config.track_filter, min_area_fraction=0.001)
-    predictor = VideoPredictor(replace(plain.config, refinement=CrfRefinement(), track_filter=limits), plain.networks)
+    predictor = VideoPredictor(
+        replace(plain.config.with_settings(refinement=CrfRefinement()), track_filter=limits), plain.networks
+    )
     for found in predictor.predict(square_clip(2)[0]):
         assert found.confidence
         assert not any(each.any() for each in (found.ids, found.mask, found.probability))

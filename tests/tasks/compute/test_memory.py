@@ -10,7 +10,7 @@ import pytest
 
 _CODE = """
 import numpy as np, psutil
-from tasks.compute import return_free_memory
+from model.memory import return_free_memory
 
 resident = lambda: psutil.Process().memory_info().rss / 2**20
 np.ones(3 << 20)  # once an array is freed, glibc keeps the memory of those that are no larger

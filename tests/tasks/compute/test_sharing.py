@@ -151,7 +151,7 @@ FETCH = """
 import pathlib, ray
 from tasks.compute.cluster import ray_session
 from tasks.base.settings import Settings
-from tasks.weights import fetch_weights
+from tasks.weights.fetch import fetch_weights
 cache = pathlib.Path("of_the_worker").absolute()
 with ray_session(Settings()):
     print(ray.get(ray.remote(lambda: fetch_weights("mine", cache=cache).path).remote()))

@@ -96,9 +96,10 @@ from unittest.mock import patch
 from tasks.compute.cluster import ray_session
 from tasks.compute.start_node import wait_for_nodes
 from tasks.base.errors import ConfigError
-from tasks.ingest import make_recipe, prepare_ingest, run_ingest
+from tasks.ingest.recipes import make_recipe
+from tasks.ingest.ingest import prepare_ingest, run_ingest
 from tasks.base.settings import Settings
-from tasks.training import train
+from tasks.training.driver.train import train
 from tests.tasks.support.training_data import kill_experiment
 
 dataset, footage, shared = sys.argv[1:]

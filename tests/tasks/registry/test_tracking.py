@@ -123,7 +123,7 @@ def test_a_full_disk_is_one_line(settings: Settings, caplog: pytest.LogCaptureFi
 @pytest.mark.minutes(cpu=0.5)
 def test_two_processes_open_a_new_store_at_once(tmp_path: Path) -> None:
     code = (
-        "import sys, mlflow.store.tracking.sqlalchemy_store; from tasks.registry import list_models; "
+        "import sys, mlflow.store.tracking.sqlalchemy_store; from tasks.registry.versions import list_models; "
         "from tasks.base.settings import Settings; print(flush=True); input(); list_models(Settings(home=sys.argv[1]))"
     )
     command = [sys.executable, "-c", code, str(tmp_path)]

@@ -17,8 +17,8 @@ DRIVER = """
 import sys
 from ray._private.state import actors
 from tasks.compute.cluster import ray_session
-from tasks.prediction import PredictorSpec
-from tasks.segmentation import segment
+from tasks.prediction.spec import PredictorSpec
+from tasks.segmentation.runs.segment import segment
 from tasks.base.settings import Settings
 
 footage, out = sys.argv[1:]
