@@ -38,18 +38,37 @@ class Difference:
 
 
 def paired_difference(gains: Sequence[float], rule: GateRule) -> Difference:
-    """Return the mean of independent gains. It counts if it exceeds ``min_gain`` and its interval excludes zero."""
-    count = len(gains)
-    freedom = count - 1 + rule.prior_weight
-    if not count or not freedom:
-        return Difference(outcome="no measurable difference", num_clips=count, mean=float(sum(gains)))
+    """Return the mean of independent gains. It counts if it exceeds ``min_gain`` and its interval excludes zero.
+
+    A gain on a few of many recordings widens that interval, so a ``large_gain`` only has to rule out a loss.
+    """
+    if (interval := _interval(gains, rule)) is None:
+        return Difference(outcome="no measurable difference", num_clips=len(gains), mean=float(sum(gains)))
+    low, high = interval
+    mean = fmean(gains)
+    outcome: Outcome = "no measurable difference"
+    is_large = len(gains) >= MIN_CLIPS and mean > rule.large_gain
+    if (mean > rule.min_gain and low > 0) or (is_large and _rules_out_loss(gains, rule)):
+        outcome = "better"
+    elif mean < -rule.min_gain and high < 0:
+        outcome = "worse"
+    return Difference(outcome=outcome, num_clips=len(gains), mean=mean, interval=interval)
+
+
+def _interval(gains: Sequence[float], rule: GateRule) -> tuple[float, float] | None:
+    freedom = len(gains) - 1 + rule.prior_weight
+    if not gains or not freedom:
+        return None
     mean = fmean(gains)
     variance = (sum((gain - mean) ** 2 for gain in gains) + rule.prior_weight * rule.prior_spread**2) / freedom
-    radius = float(stdtrit(freedom, rule.confidence)) * (variance / count) ** 0.5
-    outcome: Outcome = "no measurable difference"
-    if abs(mean) > max(radius, rule.min_gain):
-        outcome = "better" if mean > 0 else "worse"
-    return Difference(outcome=outcome, num_clips=count, mean=mean, interval=(mean - radius, mean + radius))
+    radius = float(stdtrit(freedom, rule.confidence)) * (variance / len(gains)) ** 0.5
+    return mean - radius, mean + radius
+
+
+def _rules_out_loss(gains: Sequence[float], rule: GateRule) -> bool:
+    """Test non-inferiority. Gains are capped at the margin, so that a large one cannot widen the interval."""
+    interval = _interval([min(gain, rule.margin) for gain in gains], rule)
+    return interval is not None and interval[0] > -rule.margin
 
 
 def outcome_of(evidence: Evidence, rule: GateRule) -> Outcome:
@@ -149,10 +168,7 @@ def _footage_of(evidence: Evidence, kind: FootageKind, num_recordings: int) -> s
 
 
 def _find_doubt(evidence: Evidence, rule: GateRule) -> str | None:
-    """Describe why a challenger that is not clearly better may be worse: a test of non-inferiority.
-
-    Gains are capped at the margin, so that one large gain cannot fail a model by widening its interval.
-    """
+    """Describe why a challenger that is not clearly better may be worse."""
     if outcome_of(evidence, rule) == "better":
         return None
     if not (evidence.held_out or evidence.benchmark):
@@ -160,8 +176,7 @@ def _find_doubt(evidence: Evidence, rule: GateRule) -> str | None:
     gains = evidence.gains if evidence.benchmark else evidence.recording_gains(_compared(evidence))
     if (mean := fmean(gains)) < -rule.min_gain:
         return f"it is behind by {-100 * mean:.1f} points on average"
-    interval = paired_difference([min(gain, rule.margin) for gain in gains], rule).interval
-    if interval is None or interval[0] <= -rule.margin:
+    if not _rules_out_loss(gains, rule):
         return f"a loss of {100 * rule.margin:g} points is not ruled out: add footage, or decide with `gwm promote`"
     return None
 
@@ -171,6 +186,20 @@ def find_loss(evidence: Evidence, rule: GateRule) -> str | None:
     for what, where, gains, limit in _guarded(evidence, rule):
         if gains and (loss := -fmean(gains)) > limit:
             return f"{what} falls by {100 * loss:.1f} points on {where}, over {100 * limit:g}"
+    return None if evidence.benchmark else _find_new_errors(_compared(evidence), rule)
+
+
+def _find_new_errors(clips: Sequence[MeasuredClip], rule: GateRule) -> str | None:
+    """Describe a kind of error that the challenger makes far more often than the baseline."""
+    num_objects = sum(clip.num_objects for clip in clips)
+    pairs = [(clip.challenger, clip.champion, clip.num_objects) for clip in clips if clip.champion]
+    for what, rises, limit in (
+        ("missed objects", [count * ((b.recall or 0) - (a.recall or 0)) for a, b, count in pairs], rule.max_new_misses),
+        ("split objects", [a.split_per_frame - b.split_per_frame for a, b, _ in pairs], rule.max_new_splits),
+        ("false boxes", [a.clutter_per_frame - b.clutter_per_frame for a, b, _ in pairs], rule.max_new_clutter),
+    ):
+        if (rise := sum(rises) / max(num_objects, 1)) > limit:
+            return f"it has {100 * rise:.0f} more {what} per 100 objects, over {100 * limit:g}"
     return None
 
 

@@ -40,6 +40,8 @@ class MaskMeasures:
         objects: Its object F1; None in decisions before format 8.
         precision, recall: Of its boxes; None if it has no box or there is no object, and before format 9.
         objects_per_frame: The mean number of its boxes, which may exceed 1; None before format 9.
+        split_per_frame, clutter_per_frame: Likewise, of the objects that it splits, and of its other false boxes.
+            They are 0 before format 10.
     """
 
     agreement: float
@@ -50,6 +52,8 @@ class MaskMeasures:
     precision: float | None = None
     recall: float | None = None
     objects_per_frame: float | None = None
+    split_per_frame: float = 0.0
+    clutter_per_frame: float = 0.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,6 +67,7 @@ class MeasuredClip:
             the decision.
         camera: Its name; None in the formats 6 to 8, unless students were compared.
         recording: The id of its video; None counts as a recording of its own.
+        num_objects: The mean number of objects per frame in the reference; 0 before format 10.
     """
 
     clip: str
@@ -73,6 +78,7 @@ class MeasuredClip:
     camera: str | None = None
     recording: str | None = None
     footage: FootageKind = "new footage"
+    num_objects: float = 0.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -200,6 +206,10 @@ class GateRule:
         min_veto_clips: A camera, a recording or a kind of new footage needs so many clips for such a loss to count.
         max_recording_loss: The largest loss on any camera or recording, however few clips it has.
         margin: A model is no worse only if its interval rules out a loss of this size.
+        large_gain: A mean gain of this size counts even if it comes from few recordings, provided that the model is no
+            worse.
+        max_new_misses, max_new_splits, max_new_clutter: By how much each kind of error may rise, as a fraction of all
+            objects. The score cannot tell what one kind costs a user against another, so no gain makes up for more.
         prior_spread, prior_weight: The t-test pools the standard deviation of the recordings' gains with this one,
             which has so many degrees of freedom.
         min_gain: The smallest mean difference that counts. It also covers the bias of a label-free score.
@@ -218,6 +228,10 @@ class GateRule:
     prior_weight: int = 2
     max_recording_loss: float = 0.25
     margin: float = 0.03
+    large_gain: float = 0.05
+    max_new_misses: float = 0.1
+    max_new_splits: float = 0.3
+    max_new_clutter: float = 0.15
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,8 +2,10 @@
 
 No model is trusted to be complete. The reference is pooled, as in the evaluation of search engines: it holds the
 teacher's objects, and those of either compared model that travel and lie on change. A model's parts replace a whole
-only where they move apart. Any other box is false if it is a fragment, or far from all objects; otherwise it may be an
-object at rest, and does not count.
+only where they move apart. Any other box is false, as a fragment of an object or as clutter.
+
+A few pixels decide the IoU of a tiny object, and a teacher's mask of it is often too tight. So each reference box takes
+in the change beside it, and a box that is too small or too large gets partial credit.
 """
 
 from __future__ import annotations
@@ -14,17 +16,19 @@ from functools import cached_property, reduce
 from itertools import combinations
 from typing import NamedTuple
 
+import cv2
 import numpy as np
+from jaxtyping import Bool
 from scipy.sparse.csgraph import connected_components
 
 from model.masks.boxes import Box, Boxes, box_areas, box_iou, intersections, union
 from model.masks.ids import object_extents
 from model.masks.resize import resize_nearest
-from model.masks.shapes import Ids
+from model.masks.shapes import Ids, Mask
 from model.video.detection import BoxTrack
 from model.video.tracking.identities import assign
 from tasks.training.detector.motion import WindowMotion
-from tasks.training.detector.tracks import is_alone, moves, near_objects, size_px, tracks_in, travel_px
+from tasks.training.detector.tracks import is_alone, moves, near_objects, size_px, tracks_in, travel_px, window_of
 
 Track = Mapping[int, Box]
 """The boxes of an object, by frame."""
@@ -32,7 +36,11 @@ Track = Mapping[int, Box]
 MAX_PIXELS = 150_000
 """The size at which motion is measured."""
 
-_MIN_IOU = 0.3
+_MIN_IOU = 0.3  # for full credit
+_MIN_PARTIAL_IOU = 0.05
+_RIM_PX = 4  # around a reference box, within which change belongs to the object
+_NEARBY_CLUTTER = 0.5  # the weight of a false box near other objects, since it may be one at rest
+_PSEUDO_COUNT = 8  # boxes; as many as one object has in the scored frames of a clip
 _INSIDE = 0.6  # of a box, for it to be a part of another
 _MIN_FRAMES = 3  # of a verified track
 
@@ -44,14 +52,38 @@ _DRIFT = 0.2  # of their travel, because an animal bends and turns on its way
 
 
 class ObjectScores(NamedTuple):
-    """A model's boxes against the reference. Precision is None without a judged box, and recall without an object."""
+    """A model's boxes against the reference. The fields are counts over all frames."""
 
-    f1: float
-    """Without any object, the fraction of the frames without a false box."""
-    precision: float | None
-    recall: float | None
-    per_frame: float
-    """The mean number of the model's boxes."""
+    num_frames: float
+    num_objects: float
+    """Of the reference."""
+    num_boxes: float
+    num_matched: float
+    num_true: float
+    """The credit for the matched boxes."""
+    num_fragments: float
+    num_split: float
+    """Objects that hold a fragment."""
+    num_clutter: float
+
+    @property
+    def f1(self) -> float:
+        """Smoothed by a pseudo-count, so that a few boxes cannot decide a clip that is nearly empty."""
+        return (2 * self.num_true + _PSEUDO_COUNT) / (self.num_objects + self._num_judged + _PSEUDO_COUNT)
+
+    @property
+    def precision(self) -> float | None:
+        """None without a box."""
+        return self.num_true / self._num_judged if self._num_judged else None
+
+    @property
+    def recall(self) -> float | None:
+        """None without an object."""
+        return self.num_true / self.num_objects if self.num_objects else None
+
+    @property
+    def _num_judged(self) -> float:
+        return self.num_matched + self.num_fragments + self.num_clutter
 
 
 class ObjectScoring:
@@ -75,7 +107,16 @@ class ObjectScoring:
 
         verified = [list(filter(is_verified, tracks)) for tracks in found]
         references = {frame: pooled_objects(self._teacher, verified, frame) for frame in self._motion.frames}
-        return [_scores(tracks, [is_alone(each, is_near) for each in tracks], references) for tracks in found]
+        return [self._score(tracks, [is_alone(each, is_near) for each in tracks], references) for tracks in found]
+
+    def _score(
+        self, tracks: Sequence[Track], are_alone: Sequence[bool], references: Mapping[int, Boxes]
+    ) -> ObjectScores:
+        counts = []
+        for frame, objects in references.items():
+            is_far = np.array([alone for track, alone in zip(tracks, are_alone, strict=True) if frame in track], bool)
+            counts.append(_count(_boxes(tracks, frame), is_far, objects, self._motion.changed[frame]))
+        return ObjectScores(*np.sum(counts, 0).tolist())
 
     @cached_property
     def _teacher(self) -> list[Track]:
@@ -141,27 +182,30 @@ def _move_as_one(first: Track, second: Track) -> bool:
     return travel_px(offsets) <= min(_MIN_DIVERGENCE * size + _DRIFT * travel_px(first), _MAX_DIVERGENCE * size)
 
 
-def _scores(tracks: Sequence[Track], are_alone: Sequence[bool], references: Mapping[int, Boxes]) -> ObjectScores:
-    num_true = num_boxes = 0
-    nums_false = []
-    for frame, objects in references.items():
-        boxes = _boxes(tracks, frame)
-        iou = box_iou(boxes, objects)
-        matches = assign(iou * (iou >= _MIN_IOU))
-        is_false = np.array([alone for track, alone in zip(tracks, are_alone, strict=True) if frame in track], bool)
-        is_false |= _holders(boxes, objects) >= 0
-        is_false[list(matches)] = False
-        num_true += len(matches)
-        num_boxes += len(boxes)
-        nums_false.append(int(is_false.sum()))
-    num_objects = sum(map(len, references.values()))
-    num_judged = num_true + sum(nums_false)
+def _count(boxes: Boxes, is_far: Bool[np.ndarray, " n"], objects: Boxes, changed: Mask) -> ObjectScores:
+    """Match the boxes of one frame. ``is_far`` marks those that are far from all objects."""
+    iou = box_iou(boxes, np.reshape([_with_change(each, changed) for each in objects], (-1, 4)))
+    matches = assign(iou * (iou >= _MIN_PARTIAL_IOU))
+    is_false = np.ones(len(boxes), bool)
+    is_false[list(matches)] = False
+    holders = _holders(boxes, objects)[is_false]
     return ObjectScores(
-        f1=2 * num_true / (num_objects + num_judged) if num_objects else nums_false.count(0) / len(references),
-        precision=num_true / num_judged if num_judged else None,
-        recall=num_true / num_objects if num_objects else None,
-        per_frame=num_boxes / len(references),
+        num_frames=1,
+        num_objects=len(objects),
+        num_boxes=len(boxes),
+        num_matched=len(matches),
+        num_true=sum(min(1.0, iou[pair] / _MIN_IOU) for pair in matches.items()),
+        num_fragments=np.count_nonzero(holders >= 0),
+        num_split=len(set(holders) - {-1}),
+        num_clutter=np.where(is_far, 1.0, _NEARBY_CLUTTER)[is_false][holders < 0].sum(),
     )
+
+
+def _with_change(box: Box, changed: Mask) -> Box:
+    rows, columns = window_of(box, _RIM_PX)
+    left, top, width, height = cv2.boundingRect(changed[rows, columns].astype(np.uint8))
+    corner = np.tile([columns.start + left, rows.start + top], 2)
+    return union(box, corner + np.array([0.0, 0.0, width, height])) if width else box
 
 
 def _boxes(tracks: Sequence[Track], frame: int) -> Boxes:

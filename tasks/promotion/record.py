@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
@@ -17,7 +18,7 @@ from tasks.promotion.evidence import Decision, Evidence, GateRule
 DecisionKind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade"]
 """What made the decision: the rule for a name's first model, the promotion gate, a user, or another ``Purpose``."""
 
-FORMAT: Final = 9
+FORMAT: Final = 10
 
 
 class DecisionRecord(BaseModel):
@@ -36,7 +37,7 @@ class DecisionRecord(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4, 5, 6, 7, 8, 9] = FORMAT
+    format: Literal[1, 2, 3, 4, 5, 6, 7, 8, 9, 10] = FORMAT
     key: str
     kind: DecisionKind
     model: str
@@ -69,6 +70,7 @@ class DecisionRecord(BaseModel):
             return None
         if self.format < 6:
             return former_decision(self.evidence, self.rule)
+        rule = self.rule if self.format >= 10 else replace(self.rule, large_gain=math.inf)
         if self.format == 6:
-            return former_t_test(self.evidence, replace(self.rule, min_veto_clips=1, prior_weight=0))
-        return (former_t_test if self.format < 9 else decide)(self.evidence, self.rule)
+            return former_t_test(self.evidence, replace(rule, min_veto_clips=1, prior_weight=0))
+        return (former_t_test if self.format < 9 else decide)(self.evidence, rule)

@@ -54,6 +54,7 @@ class Scoring:
             challenger=self._measures_of(challenger, own),
             champion=self._measures_of(baseline, other),
             rectangle=self._rectangle,
+            num_objects=own.num_objects / own.num_frames,
             likeness=agreement(challenger.masks, baseline.masks),
         )
 
@@ -65,7 +66,9 @@ class Scoring:
             objects=objects.f1,
             precision=objects.precision,
             recall=objects.recall,
-            objects_per_frame=objects.per_frame,
+            objects_per_frame=objects.num_boxes / objects.num_frames,
+            split_per_frame=objects.num_split / objects.num_frames,
+            clutter_per_frame=objects.num_clutter / objects.num_frames,
         )
 
     def _by_frame(self, found: Segmented) -> dict[int, Ids]:

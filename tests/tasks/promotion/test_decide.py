@@ -12,7 +12,7 @@ from tasks.promotion.record import DecisionRecord
 from tests.tasks.promotion.test_former_rule import compared, students
 
 RULE = GateRule()
-RULE_6 = GateRule(min_veto_clips=1, prior_weight=0)
+RULE_6 = GateRule(min_veto_clips=1, prior_weight=0, large_gain=np.inf)
 
 
 def gains(*values, **fields):
@@ -66,6 +66,22 @@ def with_objects(evidence, gain):
     return replace(evidence, clips=tuple(map(counted, evidence.clips)))
 
 
+def with_errors(evidence, **measures):
+    """Give each clip two objects per frame, of which the baseline finds all, and the challenger these measures."""
+
+    def counted(clip):
+        own = replace(clip.challenger, **{"recall": 1.0, **measures})
+        return replace(clip, challenger=own, champion=replace(clip.champion, recall=1.0), num_objects=2)
+
+    return replace(evidence, clips=tuple(map(counted, evidence.clips)))
+
+
+def test_a_large_gain_on_one_recording_counts_from_format_10_on():
+    evidence = gains(0.4, 0, 0, 0, 0.01)
+    records = (DecisionRecord(**RECORD, format=each, promoted=True, evidence=evidence, rule=RULE) for each in (9, 10))
+    assert [each.replayed().promote for each in records] == [False, True]
+
+
 def test_a_comparison_stops_early_only_if_further_clips_would_hardly_change_it():
     assert is_clear(gains(*[0.1] * 8), RULE)
     assert is_clear(gains(*[-0.1] * 8), RULE)
@@ -105,6 +121,11 @@ def on_camera(evidence, count, **fields):
         (with_objects(gains(*[-0.05] * 5), 0.25), False, "mask quality falls by 5.0 points on average"),
         (with_objects(gains(*[0.25] * 5), -0.05), False, "object F1 falls by 5.0 points on average"),
         (with_objects(gains(*[-0.01] * 5), 0.25), True, "object F1 and mask quality +12.00"),
+        (with_errors(gains(*[0.2] * 5), recall=0.85), False, "15 more missed objects per 100 objects, over 10"),
+        (with_errors(gains(*[0.2] * 5), split_per_frame=0.8), False, "40 more split objects per 100"),
+        (with_errors(gains(*[0.2] * 5), clutter_per_frame=0.4), False, "20 more false boxes per 100"),
+        (with_errors(gains(*[0.2] * 5), recall=0.95, split_per_frame=0.4, clutter_per_frame=0.2), True, "better"),
+        (gains(0.6, -0.1, -0.1, 0, 0), False, "not ruled out"),
         (gains(*[0.1] * 4), False, "too few to compare"),
         (gains(*[-0.1] * 5, benchmark=LABELLED, held_out=False), True, "J on davis16 +10.00"),
         (
@@ -137,7 +158,7 @@ def test_decisions_and_their_replay(evidence, promote, reason):
     assert decision.promote is promote
     assert reason in decision.reason
     stored = DecisionRecord(**RECORD, promoted=promote, evidence=evidence, rule=RULE).stored()
-    assert stored["format"] == 9
+    assert stored["format"] == 10
     assert DecisionRecord.model_validate(stored).replayed() == decision
 
 

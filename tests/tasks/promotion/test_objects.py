@@ -15,7 +15,7 @@ DISCS = {  # column, row, radius, and speed in columns per frame
     UPPER: (30, 25, 12, 3),
     LOWER: (48, 45, 12, 1),  # it is overtaken
     LARGE: (60, 110, 18, 2),
-    SMALL: (170, 20, 4, 2),
+    SMALL: (170, 20, 5, 2),
     PARKED: (125, 105, 9, 0),
     STONE: (230, 120, 8, 0),
 }
@@ -52,16 +52,21 @@ def halved(ids):
     }
 
 
+def f1(true, objects, boxes):
+    """For these counts in each of the three scored frames."""
+    return (2 * 3 * true + 8) / (3 * (objects + boxes) + 8)
+
+
 @pytest.mark.parametrize(
     ("challenger", "own", "teachers"),
     [
         (TEACHER, 1, 1),
-        (model(UPPER, LOWER, LARGE), 1, 4 / 5),
-        (model((UPPER, LOWER), LARGE, SMALL), 1, 4 / 5),
-        (model((UPPER, LOWER), LARGE, PARKED), 1, 1),
-        (model((UPPER, LOWER), LARGE, STONE), 4 / 5, 1),
-        (halved(TEACHER), 4 / 5, 1),
-        (model(LARGE), 2 / 3, 1),
+        (model(UPPER, LOWER, LARGE), 1, f1(2, 3, 2)),
+        (model((UPPER, LOWER), LARGE, SMALL), 1, f1(2, 3, 2)),
+        (model((UPPER, LOWER), LARGE, PARKED), f1(2, 2, 2.5), 1),
+        (model((UPPER, LOWER), LARGE, STONE), f1(2, 2, 3), 1),
+        (halved(TEACHER), f1(2, 2, 3), 1),
+        (model(LARGE), f1(1, 2, 1), 1),
     ],
     ids=["same", "parts a group", "finds a small one", "one at rest nearby", "clutter", "splits one", "misses one"],
 )
@@ -72,5 +77,18 @@ def test_object_f1_of_a_challenger_and_of_its_teacher(scoring, challenger, own, 
 
 def test_clutter_lowers_the_precision_and_a_miss_the_recall(scoring):
     cluttered, blind = scoring.scores(model((UPPER, LOWER), LARGE, STONE), model(LARGE))
-    assert (cluttered.precision, cluttered.recall, cluttered.per_frame) == pytest.approx((2 / 3, 1, 3))
-    assert (blind.precision, blind.recall, blind.per_frame) == pytest.approx((1, 1 / 2, 1))
+    assert (cluttered.precision, cluttered.recall, cluttered.num_clutter) == pytest.approx((2 / 3, 1, 3))
+    assert (blind.precision, blind.recall, blind.num_clutter) == pytest.approx((1, 1 / 2, 0))
+
+
+def test_a_split_object_is_no_clutter(scoring):
+    split, whole = scoring.scores(halved(TEACHER), TEACHER)
+    assert (split.num_split, split.num_clutter, whole.num_split) == (3, 0, 0)
+
+
+def test_the_change_around_a_tiny_object_decides_its_size_and_not_the_teacher(scoring):
+    full = model(SMALL)
+    tight = {frame: cv2.erode(ids, np.ones((5, 5), np.uint8)) for frame, ids in full.items()}
+    own, teachers = ObjectScoring(scoring._motion, tight).scores(full, tight)
+    assert own.recall == 1
+    assert 0 < teachers.recall < 0.7
