@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import torch
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 from safetensors import SafetensorError
 from safetensors.torch import load as load_safetensors
 from safetensors.torch import save as save_safetensors
@@ -93,6 +93,14 @@ class Provenance(BaseModel):
         """All datasets of the training; none for an imported model."""
         first = [DatasetPin(uri=self.dataset_uri, version=self.dataset_version or 0)] if self.dataset_uri else []
         return [*first, *self.joint_datasets]
+
+    @model_validator(mode="before")
+    @classmethod
+    def _upgrade(cls, record: Any) -> Any:
+        """In models and masks, the first release also listed the checkpoints from which it had chosen the model."""
+        if isinstance(record, dict):
+            return {key: value for key, value in record.items() if key != "candidates"}
+        return record
 
 
 class _Description(BaseModel):
@@ -297,15 +305,9 @@ def read_description(folder: Location) -> dict[str, Any]:
         provenance = description.get("provenance")
         writer = provenance.get("code_version") if isinstance(provenance, dict) else None
         refuse_newer(description["format"], _FORMAT, file.uri, writer)
-        description = _upgraded(description)
+        description["experiment"] = upgraded(description["experiment"])
         _Description.model_validate(description)
     return description
-
-
-def _upgraded(description: dict[str, Any]) -> dict[str, Any]:
-    """The first release also listed the checkpoints from which it had chosen the model."""
-    provenance = {key: value for key, value in description["provenance"].items() if key != "candidates"}
-    return description | {"experiment": upgraded(description["experiment"]), "provenance": provenance}
 
 
 def _checked_file(folder: Location, name: str) -> Location:
