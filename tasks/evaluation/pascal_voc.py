@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import logging
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -115,7 +116,17 @@ def checkpoint_of(out: Location, model_uri: str, names: Sequence[str], settings:
     """Return the checkpoint of this fine-tuning, named by a hash of weights, training images and settings."""
     weights = read_description(location(model_uri))["weights_sha256"]
     digest = hashlib.sha256(repr((weights, names, settings)).encode()).hexdigest()
-    return out / f"voc2012-{digest[:12]}.pt"
+    checkpoint = out / f"voc2012-{digest[:12]}.pt"
+    nameless = out / "voc2012.pt"  # of release 0.1.0
+    if nameless.exists() and not checkpoint.exists():
+        logging.getLogger(__name__).warning(
+            "%s does not record its model, so training restarts: if it belongs to %s, stop, rename it to %s, "
+            "and run the command again",
+            nameless.uri,
+            model_uri,
+            checkpoint.name,
+        )
+    return checkpoint
 
 
 class VocSplit:

@@ -71,7 +71,7 @@ def test_classes_are_learned_and_a_stopped_training_goes_on(tmp_path: Path, monk
 
 
 @pytest.mark.slow
-def test_each_model_has_a_training_of_its_own(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_model_has_a_training_of_its_own(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     root = write_voc(tmp_path / "VOC2012")
     out = tmp_path / "out"
     settings = FineTuning(num_steps=1, batch_size=1)
@@ -81,12 +81,12 @@ def test_each_model_has_a_training_of_its_own(tmp_path: Path, capsys: pytest.Cap
         fine_tune_on_voc(model, root, str(out), settings, on_progress=lambda *_, name=model: steps.append(name))
     assert steps == [first, second]
     mine, _ = sorted(out.glob("voc2012-*.pt"), key=lambda path: path.stat().st_mtime)
-    assert not capsys.readouterr().err
+    assert "rename" not in caplog.text
 
     mine.rename(out / "voc2012.pt")  # as an earlier release called it, whatever the model was
     fine_tune_on_voc(first, root, str(out), settings, on_progress=lambda *_: steps.append("anew"))
     assert steps[2:] == ["anew"]
-    assert f"rename it to {mine.name}, and run the command again" in capsys.readouterr().err
+    assert f"rename it to {mine.name}, and run the command again" in caplog.text
 
 
 def test_another_layout_or_network_is_told(tmp_path: Path) -> None:

@@ -95,7 +95,9 @@ def test_a_clear_outcome_needs_few_excerpts_and_the_teacher_does_not_run_again(t
     gate = Comparison(realtime_files(), plan, pins, local_settings(tmp_path))
     evidence, _ = gate.against(None)
     assert (len(gate.excerpts), len(segmented), len(evidence.clips)) == (10, 8, 8)
-    assert {(clip.challenger.objects, clip.champion.objects) for clip in evidence.clips} == {(0, 1)}
+    assert {(clip.challenger.recall, clip.champion.recall) for clip in evidence.clips} == {(0, 1)}
+    # eight missed boxes beside the pseudo-count of eight
+    assert {(clip.challenger.objects, clip.champion.objects) for clip in evidence.clips} == {(8 / (8 + 8), 1)}
 
 
 def test_added_and_removed_pixels_have_colours_of_their_own():
