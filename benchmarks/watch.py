@@ -236,7 +236,7 @@ def loop(folder: Path, options: argparse.Namespace) -> None:
     """With ``gwm up``: record a camera, run the nightly deployment with a tiny training, and wait for the switch."""
     os.environ.update(GWM_HOME=str(folder / "home"), PREFECT_HOME=str(folder / "home/prefect"), DO_NOT_TRACK="1")
     video = footage.write(folder / "road.mp4", footage.read("long_unlabelled/road_from_above")[0][::3], 10, (320, 180))
-    tiny = ["optimisation.num_steps=4", "method.labelled_frames=80", "method.teacher=no-features-quick"]
+    tiny = ["optimisation.num_steps=4", "teacher.max_frames=80", "teacher.preset=no-features-quick"]
     with ExitStack() as stack:
         stack.callback(subprocess.run, [*_GWM, "down"], check=False)
         subprocess.run([*_GWM, "up", f"--prefect-port={free_port()}", f"--mlflow-port={free_port()}"], check=True)

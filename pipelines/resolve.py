@@ -219,7 +219,7 @@ def _challenger(
     name = request.preset
     if name == AUTO:
         name = inherited_preset(trained, overrides) or _default(request, settings)
-        if trained is None and _asks_for_realtime(request, name):
+        if trained is None and _asks_for_realtime(request):
             name = REALTIME
     choice = Choice(preset=read_preset(name, EXPERIMENTS), overrides=overrides, champion=trained)
     if champion is None or trained is None:
@@ -240,10 +240,10 @@ def inherited_preset(champion: ExperimentConfig | None, overrides: Sequence[str 
     return champion.name if champion and _load(champion.name, overrides) else None
 
 
-def _asks_for_realtime(request: TrainingRequest, default: str) -> bool:
-    """Return whether the footage is that of ``gwm watch --record``, or the overrides fit only ``realtime``."""
+def _asks_for_realtime(request: TrainingRequest) -> bool:
+    """Return whether the footage is that of ``gwm watch --record``, and the overrides fit ``realtime``."""
     is_watched = any(is_camera_sample(video.source) for video in open_dataset(*request.datasets[0]).videos)
-    return (is_watched or not _load(default, request.overrides)) and suits_realtime(request.overrides)
+    return is_watched and suits_realtime(request.overrides)
 
 
 def experiment_of(model: str, settings: Settings) -> ExperimentConfig:

@@ -185,6 +185,10 @@ def private_imports(modules: Mapping[str, str]) -> list[str]:
     ]
 
 
+VIDEO_NETWORKS = {"things", "gwm_cue", "detector", "realtime", "first_student"}
+"""The methods that the video pipelines and the default training are built of, and may therefore import."""
+
+
 def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Complain about code outside model/methods that compares with the name of a method or imports its module."""
     complaints = []
@@ -194,7 +198,9 @@ def method_complaints(modules: Mapping[str, str], names: Collection[str]) -> lis
         for node in ast.walk(ast.parse(source)):
             constants = ast.walk(node) if isinstance(node, ast.Compare | ast.MatchValue) else ()
             compared = {part.value for part in constants if isinstance(part, ast.Constant)} & set(names)
-            imported = {f"model.methods.{name}" for name in names} & {getattr(node, "module", None)}
+            imported = {f"model.methods.{name}" for name in set(names) - VIDEO_NETWORKS} & {
+                getattr(node, "module", None)
+            }
             if compared or imported:
                 what = ", ".join(map(str, compared | imported))
                 complaints.append(f"{module}:{node.lineno} knows {what}: ask ``Method`` or ``MethodConfig`` instead")

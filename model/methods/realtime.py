@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar, Literal
+from typing import Any, ClassVar, Literal
 
 import torch
 from jaxtyping import Num
@@ -89,3 +89,21 @@ class RealtimeModel(InferenceOnly):
         """Return only background: each image is the first frame of a stream, and so its own plate."""
         objects = torch.zeros_like(images[:, 0], dtype=torch.float32)
         return Segmentation(probabilities=torch.stack([1 - objects, objects], 1))
+
+
+def upgraded_student(method: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Drop the training settings of a stored student, and give the first network its own name. Others are unchanged."""
+    if method.get("name") != "realtime":
+        return method
+    removed = {
+        "labelled_frames",
+        "video_fraction",
+        "episode_frames",
+        "bundled_fraction",
+        "crop_size",
+        "context_dropout",
+    }
+    if method.get("network") != "causal":
+        method = {**method, "name": "first_student"}
+        removed |= {"network", "sees_faint", "crowds"}
+    return {key: value for key, value in method.items() if key not in removed}

@@ -5,25 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from model.methods.realtime import upgraded_student
+
 _REMOVED = {
     "data": {"held_out_frames_percent"},
     "optimisation": {"channels_last", "compile"},
     "recording": {"checkpoint_choice", "num_candidates"},
-}
-_STUDENT_TRAINING = {
-    *("labelled_frames", "video_fraction", "episode_frames"),
-    *("bundled_fraction", "crop_size", "context_dropout"),
 }
 
 
 def upgraded(experiment: Mapping[str, Any]) -> dict[str, Any]:
     """Drop the settings that no longer exist, and give the two networks of the method ``realtime`` their own names."""
     tree = {group: _without(values, _REMOVED.get(group, set())) for group, values in experiment.items()}
-    method = tree.get("method")
-    if isinstance(method, Mapping) and method.get("name") == "realtime":
-        tree["method"] = _without(method, _STUDENT_TRAINING)
-        if method.get("network") != "causal":
-            tree["method"] = _without(tree["method"], {"network", "sees_faint", "crowds"}) | {"name": "first_student"}
+    if isinstance(method := tree.get("method"), Mapping):
+        tree["method"] = upgraded_student(method)
     return tree
 
 

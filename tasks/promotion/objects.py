@@ -195,7 +195,7 @@ def _count(boxes: Boxes, is_far: Bool[np.ndarray, " n"], objects: Boxes, changed
         num_boxes=len(boxes),
         num_matched=len(matches),
         num_true=sum(min(1.0, iou[pair] / _MIN_IOU) for pair in matches.items()),
-        num_fragments=np.count_nonzero(holders >= 0),
+        num_fragments=int(np.count_nonzero(holders >= 0)),
         num_split=len(set(holders) - {-1}),
         num_clutter=np.where(is_far, 1.0, _NEARBY_CLUTTER)[is_false][holders < 0].sum(),
     )

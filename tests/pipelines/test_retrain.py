@@ -136,15 +136,13 @@ def test_the_fallback_without_dinov2_is_not_promoted_if_it_loses(
     assert find_alias(load_settings(), name="cats", alias="champion") is None
 
 
-def test_a_student_is_chosen_only_for_its_own_settings_or_for_watched_cameras(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_realtime_is_chosen_only_for_watched_cameras(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.tasks.support.training_data.frame_of", textured_frame)
     dataset = write_dataset(tmp_path / "dataset", num_frames=(24,))
     champion = saved_model(tmp_path / "champion")
     monkeypatch.setattr("pipelines.resolve.default_preset", lambda settings, method="gwm": "debug")
-    without_download = ["method.teacher=no-features"]
-    assert challenger_of(None, dataset, without_download).stages[0].name == "realtime"
+    without_download = ["teacher.preset=no-features"]
+    assert challenger_of(None, dataset, [*without_download, "method.width=1"]).stages[0].name == "detector"
     assert challenger_of(None, dataset, ["method.base_channels=2"]).stages[0].name == "debug"
     assert challenger_of(None, dataset, []).stages[0].name == "debug"  # the tests switch DINOv2 off
     monkeypatch.setattr("pipelines.resolve.is_teacher_available", lambda student: True)

@@ -48,7 +48,7 @@ THINGS = (
 )
 REALTIME = (
     *("train", "--experiment", "realtime", "--dataset", "camera_dataset", "--register", "cameras"),
-    *("--set", "method.teacher=no-features-quick", "--set", "method.crop_size=[64,64]"),
+    *("--set", "teacher.preset=no-features-quick"),
     *("--set", "optimisation.num_steps=12", "--set", "optimisation.global_batch_size=4"),
 )
 DINO = (
