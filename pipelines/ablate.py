@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
 from typing import Annotated, Any
 
 from prefect import flow, get_run_logger, task
@@ -30,8 +29,8 @@ from tasks.evaluation.ablation import (
     plan_ablation,
 )
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
-from tasks.evaluation.files import require_writable
-from tasks.experiment.config import ExperimentConfig, load_experiment
+from tasks.evaluation.evaluate import require_writable
+from tasks.experiment.config import load_experiment
 from tasks.storage.location import Location, location, prove_writable
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
@@ -104,11 +103,7 @@ def plan_rows(request: AblationRequest, folder: Location, json_file: str | None)
     """Validate the request first, so that a misspelt key or a missing benchmark does not surface after hours."""
     prove_writable(folder)
     require_writable(json_file, None)
-
-    def resolve(experiment: str, overrides: Sequence[str]) -> ExperimentConfig:
-        return load_experiment(experiment, EXPERIMENTS, overrides)
-
-    return plan_ablation(request, resolve, folder / "scores")
+    return plan_ablation(request, lambda name, sets: load_experiment(name, EXPERIMENTS, sets), folder / "scores")
 
 
 def run_row(plan: AblationPlan, planned: PlannedRow) -> dict[str, Any]:
@@ -130,6 +125,7 @@ def train_and_score(request: AblationRequest, planned: PlannedRow) -> None:
     """Write the scores of a row into its file."""
     row = planned.row
     model = row.model or ""
+    adaptation = AdaptationOptions(num_steps=row.adapt_steps, learning_rate=row.adapt_rate) if row.adapt_steps else None
     if planned.dataset is not None and planned.version is not None:
         model = train_preset(planned.experiment, planned.overrides, planned.dataset, planned.version).model_uri
     score_sequences(
@@ -143,9 +139,7 @@ def train_and_score(request: AblationRequest, planned: PlannedRow) -> None:
         report=None,
         merging=request.merging,
         baseline=row.baseline,
-        adaptation=AdaptationOptions(num_steps=row.adapt_steps, learning_rate=row.adapt_rate)
-        if row.adapt_steps
-        else None,
+        adaptation=adaptation,
         crf=row.crf,
     )
 
@@ -163,21 +157,15 @@ def publish_ablation(
     drawn = {planned.row.name: location(planned.pictures) for planned in plan.rows}
     pictures = {name: json.loads(file.read_bytes()) for name, file in drawn.items() if file.exists()}
     page.write_bytes(table_page(document, pictures).encode())
-    for place in (folder / f"{stem}.json", location(json_file) if json_file else None):
-        if place is not None:
-            place.write_bytes(text)
+    file = folder / f"{stem}.json"
+    file.write_bytes(text)
+    if json_file:
+        location(json_file).write_bytes(text)
     publish_table(rows, key="ablation", description=table.title)
     if failed := [record["name"] for record in records if record["status"] == "failed"]:
         raise AblationError(
             f"{len(failed)} of {plural(len(rows), 'row')} failed: {', '.join(failed)}; the table with the reasons is "
-            f"{page.uri}. "
-            "Fix the causes and run the same command again; finished rows are reused",
+            f"{page.uri}. Fix the causes and run the same command again; finished rows are reused",
             rows,
         )
-    return {
-        "title": table.title,
-        "rows": rows,
-        "notes": document["notes"],
-        "json": (folder / f"{stem}.json").uri,
-        "page": page.uri,
-    }
+    return {"title": table.title, "rows": rows, "notes": document["notes"], "json": file.uri, "page": page.uri}

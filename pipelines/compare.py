@@ -15,6 +15,7 @@ from pipelines.evaluate import BenchmarkName, find_model
 from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.training_steps import pin_version, train_preset
 from tasks.base.errors import ConfigError
+from tasks.base.local_paths import without_folder
 from tasks.base.text import plural
 from tasks.evaluation.ablation import AblationRequest, AblationRow, AblationTable
 from tasks.evaluation.evaluate import describe_model
@@ -96,13 +97,14 @@ def comparison_table(
 
 
 def short_name(method: str, methods: list[str]) -> str:
-    """Shorten ``.../<id>/model`` to the training id, unless that would be ambiguous among ``methods``."""
+    """Name a model without its local folders: ``.../<id>/model`` by its id. Namesakes get their place in the list."""
 
     def shortened(name: str) -> str:
         path = PurePosixPath(name)
-        return path.parent.name if path.name == "model" else name
+        return path.parent.name if path.name == "model" else without_folder(name)
 
-    return shortened(method) if [*map(shortened, methods)].count(shortened(method)) == 1 else method
+    name = shortened(method)
+    return name if [*map(shortened, methods)].count(name) == 1 else f"{name} ({methods.index(method) + 1})"
 
 
 def preset_of(name: str) -> str | None:

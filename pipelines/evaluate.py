@@ -1,20 +1,20 @@
-"""Flow ``evaluate-model``: score a model on a benchmark, and write the scores to files, a page and MLflow."""
+"""Flow ``evaluate-model``: score a model on a benchmark, and write the scores to tables, files, a page and MLflow."""
 
 from __future__ import annotations
 
 import json
 import logging
 import time
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Annotated, Any
 
 from prefect import flow, task
 
 from pipelines.masks import choose_predictor, progress_position
-from pipelines.reports.scores import join_adapted, publish_scores, score_tables
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.parameters import CrfName, Natural, one_of
-from pipelines.runtime.progress import Progress
+from pipelines.runtime.progress import Progress, publish_table
 from pipelines.runtime.retries import retried
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
@@ -23,11 +23,11 @@ from tasks.compute.devices import select_device
 from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
 from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark
-from tasks.evaluation.evaluate import evaluate, log_evaluation
-from tasks.evaluation.files import require_writable, work_folder, write_scores
+from tasks.evaluation.evaluate import evaluate, log_evaluation, require_writable, work_folder, write_scores
 from tasks.evaluation.job import ClusteringBaseline, EvaluationJob
 from tasks.evaluation.objects import OBJECT_BENCHMARKS, evaluate_objects
-from tasks.evaluation.report import with_nulls
+from tasks.evaluation.report import EvaluationReport, with_nulls
+from tasks.evaluation.scores import LABEL_FREE
 from tasks.prediction.networks import baseline_preset, choose_preset
 from tasks.prediction.workers import MIN_ITEMS
 from tasks.registry.registry import resolve_model
@@ -43,6 +43,7 @@ AnyBenchmarkName = Annotated[str, one_of((*BENCHMARKS, *OBJECT_BENCHMARKS))]
 FeatureSourceName = Annotated[str, one_of(FEATURE_NAMES)]
 
 _LEAST_IMAGES_FOR_RAY = 64  # with fewer images, starting Ray costs more than it saves
+_IMAGES_LISTED = 20  # the worst ones; the JSON has all
 
 
 @flow(name="evaluate-model")
@@ -85,7 +86,7 @@ def evaluate_model(
     Returns:
         The tables of scores and the ``headline``, which is the label-free mean J.
     """
-    require_scorable(model, benchmark, adapt_steps)
+    _require_adaptable(model, benchmark, adapt_steps)
     merging = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
     _require_applicable(benchmark, merging, network_size)
     require_writable(json_file, report)
@@ -124,16 +125,15 @@ def _require_applicable(benchmark: str, merging: MergingFeatures, network_size: 
         raise ConfigError(f"network_size={network_size} with {benchmark}: expected still images; leave it out")
 
 
-def require_scorable(model: str | None, benchmark: str, adapt_steps: int) -> None:
-    """Raise ConfigError if the options do not apply to the benchmark."""
-    if benchmark in OBJECT_BENCHMARKS:
-        if adapt_steps:
-            raise ConfigError(f"adapt_steps={adapt_steps}: objects are scored as gwm segment finds them; leave it 0")
+def _require_adaptable(model: str | None, benchmark: str, adapt_steps: int) -> None:
+    """Raise ConfigError if test-time adaptation does not apply."""
+    if not adapt_steps:
         return
-    of_images = benchmark in BENCHMARKS and BENCHMARKS[benchmark].of_images
-    if model is None and adapt_steps:
+    if benchmark in OBJECT_BENCHMARKS:
+        raise ConfigError(f"adapt_steps={adapt_steps}: objects are scored as gwm segment finds them; leave it 0")
+    if model is None:
         raise ConfigError(f"adapt_steps={adapt_steps} without a model: name a model to adapt, or leave it 0")
-    if adapt_steps and of_images:
+    if benchmark in BENCHMARKS and BENCHMARKS[benchmark].of_images:
         raise ConfigError(f"adapt_steps={adapt_steps}: still images have no motion to adapt to; leave it 0")
 
 
@@ -196,7 +196,9 @@ def score_sequences(
         "coverage": opened.coverage,
         "notes": list(evaluation.report.notes),
         "by_name": evaluation.report.headline_by_name(),
-        **score_tables(evaluation.report),
+        "sequences": _sequence_rows(evaluation.report),
+        "averages": _average_rows(evaluation.report),
+        "categories": _category_rows(evaluation.report),
         "adaptations": adaptations,
         **written,
         "mlflow_run": log_evaluation(evaluation, settings),
@@ -259,3 +261,75 @@ def scored_at_once(settings: Settings, benchmark: Benchmark) -> int | None:
         return count
     at_once = min(count, settings.ray_cpus or num_cpus())
     return at_once if at_once > 1 and count >= MIN_ITEMS else None
+
+
+@task(**retried(2, 10))
+def publish_scores(result: dict[str, Any]) -> None:
+    """Attach the scores to the flow run as tables."""
+    publish_table(result["averages"], key="averages", description="Average scores by foreground choice and protocol")
+    if result.get("categories"):
+        publish_table(result["categories"], key="categories", description="CDnet's F-measure by category")
+    publish_table(result["sequences"], key="sequences", description=f"Per sequence, {result['coverage']}")
+
+
+def _sequence_rows(report: EvaluationReport) -> list[dict[str, Any]]:
+    listed = report.worst_first()[:_IMAGES_LISTED] if report.of_images else report.sequences
+    rows = []
+    cdnet = report.f_measures
+    for sequence in listed:
+        row: dict[str, Any] = {"image, worst first" if report.of_images else "sequence": sequence.name}
+        if not report.of_images:
+            row["frames"] = len(sequence.frames)
+        for choice in report.choices:
+            row[f"J {report.title(choice)}"] = sequence.mean("J", report.headline_protocol, choice)
+        other = "accuracy" if report.of_images else "F"
+        row[f"{other} {report.title(LABEL_FREE)}"] = sequence.mean(other, report.headline_protocol, LABEL_FREE)
+        if cdnet:
+            row["CDnet F-measure"] = cdnet.videos[sequence.name]
+        rows.append(row)
+    return with_nulls(rows)
+
+
+def _category_rows(report: EvaluationReport) -> list[dict[str, Any]]:
+    cdnet = report.f_measures
+    scores = [*cdnet.categories.items(), ("overall", cdnet.overall)] if cdnet else []
+    return [{"category": name, f"F-measure {report.title(LABEL_FREE)}": value} for name, value in scores]
+
+
+def _average_rows(report: EvaluationReport) -> list[dict[str, Any]]:
+    rows: dict[tuple[str, str], dict[str, Any]] = {}
+    for score in report.scores():
+        labels = "yes" if score.uses_annotations else "in pretraining" if score.supervised_model else "no"
+        names = {"foreground": report.title(score.foreground), "labels used": labels, "protocol": score.protocol}
+        rows.setdefault((score.foreground, score.protocol), names)[score.measure] = score.value
+    return with_nulls(list(rows.values()))
+
+
+def join_adapted(result: dict[str, Any], adapted: dict[str, Any]) -> dict[str, Any]:
+    """Put the scores after adaptation beside those before it."""
+    sequences = beside_adapted(result["sequences"], adapted["sequences"])
+    for row in sequences:
+        skipped = adapted["adaptations"][row["sequence"]]["skipped"]
+        row["adaptation"] = f"none: {skipped}" if skipped else "done"
+    return {
+        **result,
+        "sequences": sequences,
+        "averages": beside_adapted(result["averages"], adapted["averages"]),
+        "categories": beside_adapted(result["categories"], adapted["categories"]),
+        "adapted_headline": adapted["headline"],
+        "adapted_page": adapted["page"],
+        "adaptations": adapted["adaptations"],
+    }
+
+
+def beside_adapted(before: Sequence[Mapping[str, Any]], after: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Return rows in which every score, a float or None, is followed by the one after adaptation."""
+    rows = []
+    for first, second in zip(before, after, strict=True):
+        row: dict[str, Any] = {}
+        for column, value in first.items():
+            row[column] = value
+            if value is None or isinstance(value, float):
+                row[f"{column}, adapted"] = second[column]
+        rows.append(row)
+    return rows

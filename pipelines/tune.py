@@ -58,21 +58,22 @@ def tune_model(
     """
     require_known(parameters, model, experiment)
     version = pin_version(dataset, None)
-    if NUM_SEGMENTS in parameters:
-        varied = {count: [Override("method.num_segments", count)] for count in segments or [3, 4, 5]}
-    else:
-        varied = {0: []}
     by = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
+
+    def trained(*sets: Override) -> str:
+        return train_preset(str(experiment), [*(overrides or []), *sets], dataset, version).model_uri
+
+    if NUM_SEGMENTS not in parameters:
+        folder = trained() if model is None else find_model(model)
+        return publish_choice(score_model(folder, dataset, version, by), parameters, folder, out)
+    folders = {}
     scored = {}
-    for count, sets in varied.items():
-        if experiment is None:
-            folder = find_model(str(model))
-        else:
-            folder = train_preset(experiment, [*(overrides or []), *sets], dataset, version).model_uri
-        scored[count] = (folder, score_model(folder, dataset, version, by))
-    by_count = options_of_segments({count: options for count, (_, options) in scored.items()})
-    folder, options = scored[int(best_option(by_count, NUM_SEGMENTS).value)]
-    return publish_choice([*by_count, *options], parameters, folder, out)
+    for count in segments or [3, 4, 5]:
+        folders[count] = trained(Override("method.num_segments", count))
+        scored[count] = score_model(folders[count], dataset, version, by)
+    by_count = options_of_segments(scored)
+    best = int(best_option(by_count, NUM_SEGMENTS).value)
+    return publish_choice([*by_count, *scored[best]], parameters, folders[best], out)
 
 
 def require_known(parameters: list[str], model: str | None, experiment: str | None) -> None:

@@ -25,7 +25,7 @@ from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.evaluate import describe_model
 from tasks.evaluation.job import ClusteringBaseline
 from tasks.experiment.config import ExperimentConfig
-from tasks.storage.location import Location, location
+from tasks.storage.location import Location
 from tasks.training.driver.run import generated_id
 from tasks.weights.features import MergingFeatures
 
@@ -151,10 +151,6 @@ class AblationPlan:
     rows: tuple[PlannedRow, ...]
 
 
-Resolve = Callable[[str, Sequence[str]], ExperimentConfig]
-"""Makes an experiment of a preset and overrides."""
-
-
 @cache
 def ablation_tables() -> dict[str, AblationTable]:
     """Return the papers' tables by name."""
@@ -171,8 +167,10 @@ def find_table(name: str) -> AblationTable:
     return tables[name]
 
 
-def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) -> AblationPlan:
-    """Plan the rows of a table; their scores go to ``folder``.
+def plan_ablation(
+    request: AblationRequest, resolve: Callable[[str, Sequence[str]], ExperimentConfig], folder: Location
+) -> AblationPlan:
+    """Plan the rows of a table; their scores go to ``folder``. ``resolve`` applies overrides to a preset.
 
     A row whose own dataset is missing or not comparable is planned with a ``rejection``.
 
@@ -186,9 +184,11 @@ def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) 
     benchmark = open_benchmark(request.benchmark, request.root, request.sequences)
     check_annotations(benchmark)
     sequences = tuple(sequence.name for sequence in benchmark.sequences)
-    if request.dataset is None and any(row.is_trained for row in rows):
-        raise ConfigError(f"table {table.name} trains its rows: give the dataset with --dataset")
-    reference = open_dataset(request.dataset) if request.dataset and any(row.is_trained for row in rows) else None
+    reference = None
+    if any(row.is_trained for row in rows):
+        if not request.dataset:
+            raise ConfigError(f"table {table.name} trains its rows: give the dataset with --dataset")
+        reference = open_dataset(request.dataset)
     merging = request.merging
     inputs = [request.benchmark, benchmark.root, sequences, [merging.name, merging.weights, merging.sha256]]
 
@@ -206,13 +206,11 @@ def plan_ablation(request: AblationRequest, resolve: Resolve, folder: Location) 
             return PlannedRow(row=row, experiment=experiment, overrides=(), scores=scores_file(model, row))
         own = request.datasets.get(row.estimator or "")
         given = open_dataset(own) if own else reference
-        config = resolve(experiment, overrides)
-        scores = location(scores_file(generated_id(config, [given.pin], None), row))
         return PlannedRow(
             row=row,
             experiment=experiment,
             overrides=overrides,
-            scores=scores.uri,
+            scores=scores_file(generated_id(resolve(experiment, overrides), [given.pin], None), row),
             dataset=given.uri,
             version=given.version,
             rejection=why_unfit(row, given, reference, sequences),

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from model.metrics.video import PROTOCOLS
+from tasks.base.local_paths import without_folder, without_folders
 from tasks.base.release import refuse_newer
 from tasks.base.text import plural
 from tasks.evaluation.ablation import AblationPlan, PlannedRow
@@ -54,7 +55,7 @@ def row_record(plan: AblationPlan, planned: PlannedRow, status: str, reason: str
         "protocol": report["headline"]["protocol"],
         "J": by_protocol[report["headline"]["protocol"]],
         "J_by_protocol": by_protocol,
-        "seconds_per_frame": report.get("seconds_per_frame"),  # legacy files lack this and the next two
+        "seconds_per_frame": report.get("seconds_per_frame"),  # this and the next two are optional
         "training_seconds": model.get("training_seconds"),
         "num_parameters": model.get("num_parameters"),
     }
@@ -68,17 +69,31 @@ def read_scores(file: str) -> dict[str, Any]:
 
 
 def table_document(plan: AblationPlan, records: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Return the table as plain values, with all settings needed to reproduce a row."""
+    """Return the table as plain values, with the settings of each row. Files are named without their local folders."""
     return {
         "format": 3,
         "table": plan.request.table.name,
         "title": plan.request.table.title,
         "benchmark": plan.request.benchmark,
-        "root": plan.request.root,
+        "root": without_folder(plan.request.root),
         "sequences": plan.sequences,
         "merged_by_features": plan.request.merging.name,
         "notes": list(_notes(plan, [record for record in records if record["status"] != "failed"])),
-        "rows": list(records),
+        "rows": [_without_local_folders(record, plan.request.root) for record in records],
+    }
+
+
+def _without_local_folders(record: Mapping[str, Any], root: str) -> dict[str, Any]:
+    files = {key: record[key] for key in ("experiment", "dataset", "scores_file", "model") if record.get(key)}
+    reason = record["reason"]
+    for place in (location(root).uri, *files.values()):
+        reason = without_folders(reason, place)
+    overrides = (override.partition("=") for override in record["overrides"])
+    return {
+        **record,
+        **{key: without_folder(place) for key, place in files.items()},
+        "reason": reason,
+        "overrides": [f"{key}={without_folder(value)}" for key, _, value in overrides],
     }
 
 

@@ -24,9 +24,15 @@ from model.metrics.video import SequenceStatistics, boundary_accuracy, region_si
 from tasks.base.errors import DatasetError, InputError
 from tasks.base.text import decode_text, plural
 from tasks.decoding.annotations import COLOUR_IDS, WHITE, Labels, decode_labels
-from tasks.evaluation.benchmarks.files import frame_size, is_folder, paired_folders, require_size, shortened
-from tasks.evaluation.benchmarks.types import MaskFiles
-from tasks.evaluation.object_benchmark import ObjectSummary, choose_sequences
+from tasks.evaluation.benchmarks.files import (
+    choose_sequences,
+    frame_size,
+    is_folder,
+    paired_folders,
+    require_size,
+    shortened,
+)
+from tasks.evaluation.benchmarks.types import MaskFiles, ObjectSummary
 from tasks.footage.files import open_footage
 from tasks.segmentation.objects import read_clip_ids, read_objects
 from tasks.storage.location import location

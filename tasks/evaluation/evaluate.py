@@ -1,4 +1,4 @@
-"""Scores a model on a benchmark: in this process, or one sequence per Ray actor call.
+"""Scores a model on a benchmark, in this process or one sequence per Ray actor call, and stores the scores.
 
 Labels are read here and nowhere else, and nothing that is decided from them flows back: the label-free scores are
 the headline, everything that saw an annotation is marked so.
@@ -6,38 +6,45 @@ the headline, everything that saw an annotation is marked so.
 
 from __future__ import annotations
 
+import hashlib
 import json
-import tempfile
+import pickle
+import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 from model.foreground.features import FeatureSource
 from model.methods.dino_clustering import KeyClustering
 from model.video.chunk import Networks
 from model.video.predictor import VideoPredictor
-from tasks.base.errors import GwmError
+from tasks.base.errors import ConfigError, GwmError
 from tasks.base.settings import Settings
 from tasks.compute.devices import usable_device
 from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkSequence
-from tasks.evaluation.files import FinishedSequences
-from tasks.evaluation.job import EvaluationJob
+from tasks.evaluation.job import ClusteringBaseline, EvaluationJob, at_network_size, choose_network_size
 from tasks.evaluation.page import PictureRow, render_report
 from tasks.evaluation.report import IMPORTED, LAST_STEP, EvaluatedModel, EvaluationReport
 from tasks.evaluation.scores import LABEL_FREE
 from tasks.evaluation.sequence import SequenceResult, evaluate_sequence
-from tasks.evaluation.stills import at_network_size, choose_network_size
 from tasks.prediction.spec import LoadedPredictor
 from tasks.prediction.workers import WorkerDiedError, map_items
 from tasks.registry.model_files import read_description, read_experiment
-from tasks.registry.runs import MetricPoint, find_run
-from tasks.storage.location import location
+from tasks.registry.runs import find_run
+from tasks.storage.location import Location, location, prove_writable
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import data_uri
-from tasks.weights.features import build_features
+from tasks.weights.features import MergingFeatures, build_features
+
+KEPT_SECONDS = 24 * 3600.0
+"""How long an unfinished evaluation can resume. After that, the benchmark's files may have changed."""
+
+_WORK = "evaluations"
+_CODE = Path(__file__).parents[2]
 
 # on a page of still images: the worst, and a few of the best
 _IMAGES_DRAWN = 48
@@ -119,18 +126,14 @@ def evaluate(
     """
     started = time.monotonic()
     benchmark = replace(benchmark, notes=benchmark.notes + check_annotations(benchmark))
-    model = _describe_baseline(job) if job.baseline else describe_model(job.model_uri, reference)
-    evaluates_at_full_size = (
-        job.baseline is None and read_experiment(location(job.model_uri)).method.evaluates_at_full_size
-    )
-    job = replace(
-        job, network_size=choose_network_size(job.network_size, evaluates_at_full_size=evaluates_at_full_size)
-    )
+    model = _describe_baseline(job.baseline, job.merging) if job.baseline else describe_model(job.model_uri, reference)
+    is_full_size = job.baseline is None and read_experiment(location(job.model_uri)).method.evaluates_at_full_size
+    job = replace(job, network_size=choose_network_size(job.network_size, evaluates_at_full_size=is_full_size))
     settings = settings or Settings()
     inputs = (job, job.spec().digest, model.weights_sha256, benchmark.name, benchmark.root)
-    finished = FinishedSequences(settings.home_path, *inputs)
+    finished = _folder_of_finished(settings.home_path, *inputs)
     results = _score_all(job, benchmark, settings, parallel, finished, on_progress)
-    finished.forget()
+    shutil.rmtree(finished.local_path, ignore_errors=True)
     report = EvaluationReport(
         job=job,
         benchmark=benchmark,
@@ -151,45 +154,53 @@ def _score_all(
     benchmark: Benchmark,
     settings: Settings,
     parallel: int | None,
-    finished: FinishedSequences,
+    finished: Location,
     on_progress: Callable[[int, int, str], None],
 ) -> list[SequenceResult]:
-    """Return the result of every sequence, in the benchmark's order."""
-    known = map(finished.read, [sequence.name for sequence in benchmark.sequences])
-    found = {result.scores.name: result for result in known if result is not None}
+    """Return the result of every sequence, in the benchmark's order. The folder ``finished`` keeps each as a file."""
+    files = {sequence.name: finished / sequence.name for sequence in benchmark.sequences}
+    found = {name: pickle.loads(file.read_bytes()) for name, file in files.items() if file.exists()}
     left = [sequence for sequence in benchmark.sequences if sequence.name not in found]
+    of_images = benchmark.family.of_images
 
     def collect(sequence: BenchmarkSequence, result: SequenceResult | BaseException) -> None:
-        name = sequence.name
-        protocol = benchmark.family.headline_protocol
         if isinstance(result, GwmError) and not isinstance(result, WorkerDiedError):
             raise result
         if isinstance(result, BaseException):
-            raise GwmError(f"{name} could not be scored: {result}") from result
-        found[name] = result
-        j = result.scores.mean("J", protocol, LABEL_FREE)
-        finished.keep(result)
-        if benchmark.family.of_images:
+            raise GwmError(f"{sequence.name} could not be scored: {result}") from result
+        found[sequence.name] = result
+        files[sequence.name].write_bytes(pickle.dumps(result))
+        if of_images:
             _drop_middling_pictures(found)
-        on_progress(len(found), len(benchmark.sequences), f"{name} J {j:.3f}")
+        j = result.scores.mean("J", benchmark.family.headline_protocol, LABEL_FREE)
+        on_progress(len(found), len(benchmark.sequences), f"{sequence.name} J {j:.3f}")
 
-    of_images = benchmark.family.of_images
-    reads = {"the benchmark": [each.footage.uri for each in left]}
-    spec = job.spec(of_images=of_images)
-    scorer = SequenceScorer(job, of_images)
-    limit = min(parallel or 0, len(left))
     map_items(
-        spec,
+        job.spec(of_images=of_images),
         left,
-        scorer,
+        SequenceScorer(job, of_images),
         collect,
         settings,
-        limit=limit,
+        limit=min(parallel or 0, len(left)),
         device=usable_device(job.device),
-        reads=reads,
+        reads={"the benchmark": [each.footage.uri for each in left]},
         purpose="evaluation",
     )
     return [found[sequence.name] for sequence in benchmark.sequences]
+
+
+def work_folder(root: str | Path, *inputs: object) -> Location:
+    """Return the folder from which an evaluation resumes. The ``repr`` of each input must identify it completely."""
+    return location(root) / _WORK / hashlib.sha256(repr(inputs).encode()).hexdigest()[:20]
+
+
+def _folder_of_finished(home: Path, *inputs: object) -> Location:
+    """Return the ``work_folder`` of these inputs and this version of the code, and delete the expired ones."""
+    for folder in (home / _WORK).glob("*"):
+        if time.time() - folder.stat().st_mtime > KEPT_SECONDS:
+            shutil.rmtree(folder, ignore_errors=True)
+    code = max(file.stat().st_mtime_ns for layer in ("model", "tasks") for file in (_CODE / layer).rglob("*.py"))
+    return work_folder(home, code, *inputs)
 
 
 def _drop_middling_pictures(found: dict[str, SequenceResult]) -> None:
@@ -210,7 +221,7 @@ def describe_model(model_uri: str, reference: str | None = None) -> EvaluatedMod
     description = read_description(place)
     experiment = description["experiment"]
     provenance = description["provenance"]
-    roles = description.get("segment_roles", {})  # not in models of earlier releases
+    roles = description.get("segment_roles", {})
     return EvaluatedModel(
         reference=reference or place.uri,
         weights_sha256=description["weights_sha256"],
@@ -222,7 +233,6 @@ def describe_model(model_uri: str, reference: str | None = None) -> EvaluatedMod
         dataset_version=provenance["dataset_version"],
         joint_datasets=tuple(f"{pin['uri']} version {pin['version']}" for pin in provenance.get("joint_datasets", ())),
         mlflow_run_id=provenance["mlflow_run_id"],
-        # only an earlier release could choose another checkpoint than the last, and then it says so
         checkpoint=provenance.get("checkpoint") or (IMPORTED if provenance["step"] is None else LAST_STEP),
         num_parameters=description.get("num_parameters"),
         training_seconds=provenance.get("training_seconds"),
@@ -231,15 +241,36 @@ def describe_model(model_uri: str, reference: str | None = None) -> EvaluatedMod
     )
 
 
-def _describe_baseline(job: EvaluationJob) -> EvaluatedModel:
-    assert job.baseline is not None  # callers ask for baselines only
+def _describe_baseline(baseline: ClusteringBaseline, keys: MergingFeatures) -> EvaluatedModel:
     return EvaluatedModel(
-        reference=f"{job.baseline.name} on {job.merging.weights}",
-        weights_sha256=job.merging.sha256 or "",
-        experiment=job.baseline.name,
-        num_segments=job.baseline.num_segments,
+        reference=f"{baseline.name} on {keys.weights}",
+        weights_sha256=keys.sha256 or "",
+        experiment=baseline.name,
+        num_segments=baseline.num_segments,
         checkpoint="none: nothing is trained",
     )
+
+
+def require_writable(json_file: str | None, report: str | None) -> None:
+    """Check before scoring that the results can be written; raises StorageError or ConfigError."""
+    if json_file:
+        if location(json_file).is_folder():
+            raise ConfigError(f"scores can not be written to {json_file}, a folder: name a file, such as scores.json")
+        prove_writable(location(json_file).parent)
+    if report:
+        prove_writable(location(report))
+
+
+def write_scores(
+    document: Mapping[str, Any], to_html: Callable[[], str], json_file: str | None, report: str | None
+) -> dict[str, str | None]:
+    """Write the scores to ``json_file`` and the page into the folder ``report``, if given; return both addresses."""
+    if json_file:
+        location(json_file).write_bytes(json.dumps(document, indent=1).encode())
+    page = location(report) / "index.html" if report else None
+    if page:
+        page.write_bytes(to_html().encode())
+    return {"json": json_file, "page": page.uri if page else None}
 
 
 def log_evaluation(evaluation: Evaluation, settings: Settings) -> str | None:
@@ -252,18 +283,8 @@ def log_evaluation(evaluation: Evaluation, settings: Settings) -> str | None:
     if run is None:
         return None
     kind = "adapted/" if evaluation.adaptations else ""  # beside the scores of the model as it is, not over them
-    refined = f"crf-{report.job.crf}/" if report.job.crf else ""  # in the names of metrics already
-    refined = "sam2/" if report.job.preset.supervised_model else refined
-    step = report.model.step or 0
-    now = time.time_ns() // 1_000_000
-    run.send(
-        [
-            MetricPoint(key=f"{kind}{key}", value=value, step=step, timestamp_ms=now)
-            for key, value in report.metrics().items()
-        ]
-    )
-    with tempfile.TemporaryDirectory(prefix="gwm_evaluation_") as folder:
-        (Path(folder) / "scores.json").write_text(evaluation.to_json())
-        (Path(folder) / "report.html").write_text(evaluation.to_html())
-        run.log_folder(Path(folder), f"evaluation/{kind}{refined}{report.benchmark.name}")
+    run.log_metrics({f"{kind}{key}": value for key, value in report.metrics().items()}, report.model.step or 0)
+    folder = f"evaluation/{kind}" + "/".join([*report.headline.refinement, report.benchmark.name])
+    run.log_file(f"{folder}/scores.json", evaluation.to_json().encode())
+    run.log_file(f"{folder}/report.html", evaluation.to_html().encode())
     return run.run_id

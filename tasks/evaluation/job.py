@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import re
+from dataclasses import dataclass, field, replace
 
+from model.foreground.features import DinoFeatures, FeatureSource
 from model.methods.dino_clustering import ClusteringAlgorithm
 from model.video import presets
 from model.video.config import PredictorConfig
-from tasks.evaluation.stills import at_network_size, choose_network_size
+from model.video.trained_method import TrainedMethod
+from tasks.base.errors import InputError
 from tasks.prediction.spec import PredictorSpec
 from tasks.training.adaptation import AdaptationOptions
 from tasks.weights.features import MergingFeatures
@@ -66,3 +69,31 @@ class EvaluationJob:
             preset, _ = at_network_size(self.network_size, self.preset, None)
             return PredictorSpec(preset=preset, folder=folder, estimator=None)
         return PredictorSpec(preset=self.preset, folder=folder, adaptation=None if self.baseline else self.adaptation)
+
+
+def choose_network_size(wanted: str, *, evaluates_at_full_size: bool = False) -> str:
+    """Return ``wanted``, or for ``auto`` the size that the method's paper uses. Raises InputError if it is no size."""
+    if wanted == "auto":
+        return "native" if evaluates_at_full_size else "model"
+    if re.fullmatch(r"native|model|\d+x\d+", wanted) is None:
+        raise InputError(
+            f"network size {wanted!r}: expected native (each image's own size), model (the training size), auto, or "
+            "rows x columns such as 256x384"
+        )
+    return wanted
+
+
+def at_network_size(
+    network_size: str, config: PredictorConfig, features: FeatureSource | None
+) -> tuple[PredictorConfig, FeatureSource | None]:
+    """Return the preset and the merging features for a size from ``choose_network_size``."""
+    if network_size == "model":
+        return config, features
+    if not isinstance(config.pipeline, TrainedMethod):
+        raise InputError(f"the preset {config.name} chooses its own image size: expected network size model")
+    rows, _, columns = network_size.partition("x")
+    size = (int(rows), int(columns)) if columns else None
+    if isinstance(features, DinoFeatures):
+        features = DinoFeatures(features.keys, image_size=size)
+    segmentation = replace(config.pipeline.segmentation, input_size=size or "native")
+    return config.with_settings(segmentation=segmentation), features

@@ -23,10 +23,19 @@ from model.masks.shapes import Ids
 from model.metrics.tracking import FrameOverlaps, TrackingCounts, box_iou, count_tracking, match_boxes
 from tasks.base.errors import DatasetError
 from tasks.base.text import decode_text, plural
-from tasks.evaluation.benchmarks.files import frame_size, is_folder, require_folder, require_size, shortened, subfolders
-from tasks.evaluation.object_benchmark import ObjectSummary, choose_sequences
+from tasks.evaluation.benchmarks.files import (
+    choose_sequences,
+    count_frames,
+    frame_size,
+    is_folder,
+    require_folder,
+    require_size,
+    shortened,
+    subfolders,
+)
+from tasks.evaluation.benchmarks.types import ObjectSummary
 from tasks.footage.files import base_name, list_folder
-from tasks.footage.frames import DecodeOptions, iterate_frames, probe
+from tasks.footage.frames import probe
 from tasks.footage.search import FootageItem
 from tasks.segmentation.objects import read_clip_ids
 from tasks.storage.location import Location, location
@@ -195,9 +204,7 @@ def _open_sequence(name: str, folder: Location) -> tuple[FootageItem, AnnotatedB
     annotated = parse_boxes(decode_text(file.read_bytes(), file.uri), file.uri, is_mot20=is_mot20)
     if "imheight" in info and "imwidth" in info:
         require_size(f"{folder.uri}/seqinfo.ini", (int(info["imheight"]), int(info["imwidth"])), frame_size(footage))
-    num_frames = probe(footage).num_frames or 0
-    if footage.kind == "video":  # its header may be inexact
-        num_frames = sum(1 for _ in iterate_frames(footage, DecodeOptions(max_side=16)))
+    num_frames = count_frames(footage) if footage.kind == "video" else probe(footage).num_frames or 0
     stated = int(info.get("seqlength", num_frames))
     last = int(annotated.frames.max()) + 1
     if stated != num_frames or last > num_frames:

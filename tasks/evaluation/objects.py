@@ -14,9 +14,9 @@ from tasks.base.errors import FootageError
 from tasks.base.local_paths import without_folder
 from tasks.base.release import stamped
 from tasks.base.settings import Settings
+from tasks.evaluation.benchmarks.types import ObjectSummary
 from tasks.evaluation.davis17 import Davis17
 from tasks.evaluation.mot import MotChallenge
-from tasks.evaluation.object_benchmark import ObjectBenchmark, ObjectSummary
 from tasks.evaluation.report import supervision_notes, with_nulls
 from tasks.evaluation.youtube_vis import YouTubeVis
 from tasks.prediction.spec import LoadedPredictor
@@ -26,11 +26,10 @@ from tasks.segmentation.runs.segment import segment
 from tasks.storage.location import Location, location
 from tasks.visualisation.pages import data_uri, render
 
-OBJECT_BENCHMARKS: dict[str, Callable[[str, Sequence[str] | None], ObjectBenchmark]] = {
-    "davis17": Davis17,
-    "ytvis": YouTubeVis,
-    "mot": MotChallenge,
-}
+ObjectBenchmark = Davis17 | YouTubeVis | MotChallenge
+"""Each has the ``footage`` of its sequences and their ``coverage``, and can ``compare`` and ``summarise`` results."""
+
+OBJECT_BENCHMARKS: dict[str, type[ObjectBenchmark]] = {"davis17": Davis17, "ytvis": YouTubeVis, "mot": MotChallenge}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -93,14 +92,14 @@ def evaluate_objects(
         FootageError: An annotation is invalid, or a sequence cannot be segmented. No sequence is skipped, because an
             average over fewer would not be comparable.
     """
-    opened = OBJECT_BENCHMARKS[benchmark](location(root).uri, names)
+    opened = OBJECT_BENCHMARKS[benchmark](location(root).uri, names or None)
     sources = {item.uri: name for name, item in opened.footage.items()}
     found = segment(list(sources), loaded, work, on_progress=on_progress, settings=settings)
     if found.rejections:
         first = found.rejections[0]
         raise FootageError(first.reason, f"{first.source} can not be scored: {first.detail}")
     clips = {sources[clip.source]: clip for clip in found.clips}
-    compared = {}
+    compared: dict[str, Any] = {}
     posters = {}
     for name in opened.footage:
         with _on_local_disk(location(work) / clips[name].name) as result:

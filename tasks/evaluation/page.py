@@ -1,4 +1,7 @@
-"""The page of an evaluation: the label-free headline first, every number that needed annotations marked as such."""
+"""The page of an evaluation, with pictures of each sequence's worst, middle and best frames, and published results.
+
+The label-free headline comes first, and every number that needed annotations is marked as such.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +39,8 @@ from tasks.visualisation.pictures import (
     segments_picture,
 )
 
-# Pictures of a sequence's worst, middle and best frames for the evaluation report.
-
 PICTURE_HEIGHT = 168
+_WHEEL_SIDE = 96
 _SATURATED_PERCENTILE = 99  # of the flow's magnitude; scaling by the maximum would let one outlier wash out the rest
 
 
@@ -102,8 +104,7 @@ def worst_frames(scores: Sequence[float], count: int) -> list[int]:
 def _flow_pictures(predictor: VideoPredictor, frame: Image, following: Image) -> dict[str, Image]:
     """Draw the optical flow and the method's reconstruction of it on one scale; nothing without an estimator."""
     networks = predictor.networks
-    estimator = predictor.networks.flow_estimator
-    if estimator is None:
+    if (estimator := networks.flow_estimator) is None:
         return {}
     first, second = (estimator.encode(predictor.config.flow.resize(image)) for image in (frame, following))
     flow = estimator.flow([(first, second)])[0].float().cpu().nan_to_num(0.0, 0.0, 0.0)
@@ -115,11 +116,6 @@ def _flow_pictures(predictor: VideoPredictor, frame: Image, following: Image) ->
         flows |= {title: resize_flow(part[0].cpu(), size, "nearest") for title, part in explained.items()}
     longest = float(np.percentile(flow.norm(dim=0), _SATURATED_PERCENTILE))
     return {title: flow_picture(part.numpy(), max_px=longest) for title, part in flows.items()}
-
-
-# The page of an evaluation: the label-free headline first, every number that needed annotations marked as such.
-
-_WHEEL_SIDE = 96
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -180,17 +176,13 @@ def render_report(report: EvaluationReport, pictures: Mapping[str, Sequence[Pict
         averages={(score.measure, score.protocol, score.foreground): score for score in report.scores()},
         published=[(entry, _on_the_same_sequences(report, entry)) for entry in published],
         printed=[name for name in report.measures if any(name in entry.scores for entry in published)],
-        j_of_all=curve([_j(report, sequence) for sequence in ordered], label="J, worst first"),
+        j_of_all=curve([report.headline_of(sequence) for sequence in ordered], label="J, worst first"),
         sequences=[(sequence, pictures.get(sequence.name, ())) for sequence in shown],
         curve_of=_curve_of,
         columns_of=lambda rows: max((row.tiles for row in rows), key=len),  # a clip's last frame has no optical flow
         statistics=statistics,
         wheel=jpeg_data_uri(flow_wheel(_WHEEL_SIDE), height=_WHEEL_SIDE),
     )
-
-
-def _j(report: EvaluationReport, sequence: SequenceScores) -> float:
-    return sequence.mean("J", report.headline_protocol, LABEL_FREE)
 
 
 def _on_the_same_sequences(report: EvaluationReport, entry: PublishedScores) -> float:

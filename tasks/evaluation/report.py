@@ -68,10 +68,11 @@ class Score:
     def key(self) -> str:
         """Name of the number in MLflow, such as ``davis16/J/gwm/label-free/crf-gwm``, or ``ecssd/J/label-free``."""
         protocol = [] if self.protocol == IMAGES else [self.protocol]
-        return "/".join([self.benchmark, self.measure, *protocol, self.foreground, *self._refined])
+        return "/".join([self.benchmark, self.measure, *protocol, self.foreground, *self.refinement])
 
     @property
-    def _refined(self) -> list[str]:
+    def refinement(self) -> list[str]:
+        """The part of ``key`` that says what refined the masks; empty if nothing did."""
         return ["sam2"] if self.supervised_model else [f"crf-{self.crf}"] if self.crf else []
 
 
@@ -81,7 +82,7 @@ class EvaluatedModel:
 
     Attributes:
         checkpoint: Which checkpoint of the training became the model.
-        num_parameters: Including modules used only in training. None for legacy models, like ``training_seconds``.
+        num_parameters: Including modules used only in training. None if it is not recorded, like ``training_seconds``.
         object_segment: The segment that is the foreground in all footage, if the model has one.
         segment_statistics: The statistics from which that segment was chosen: by name, one value per segment.
     """
@@ -197,23 +198,23 @@ class EvaluationReport:
                 for measure in self.measures:
                     yield self.score(measure, protocol, choice)
 
+    def headline_of(self, sequence: SequenceScores) -> float:
+        """Return the label-free J of a sequence or image, 0..1; NaN if the headline's protocol counts no frame."""
+        return sequence.mean("J", self.headline_protocol, LABEL_FREE)
+
     def headline_by_name(self) -> dict[str, float]:
-        """Return label-free J, 0..1, of every sequence or image in which the protocol counts a frame."""
-        protocol = self.headline_protocol
-        scores = {sequence.name: sequence.mean("J", protocol, LABEL_FREE) for sequence in self.sequences}
-        return {name: score for name, score in scores.items() if math.isfinite(score)}
+        """Return ``headline_of`` every sequence or image that has one."""
+        return {each.name: j for each in self.sequences if math.isfinite(j := self.headline_of(each))}
 
     def worst_first(self) -> list[SequenceScores]:
         """Return the sequences by rising label-free J."""
-        return sorted(
-            self.sequences, key=lambda sequence: (sequence.mean("J", self.headline_protocol, LABEL_FREE), sequence.name)
-        )
+        return sorted(self.sequences, key=lambda sequence: (self.headline_of(sequence), sequence.name))
 
     def metrics(self) -> dict[str, float]:
         """Return the averages and J of each video as MLflow metrics, without NaN."""
         flat = {score.key: score.value for score in self.scores()}
-        for sequence in () if self.of_images else self.sequences:
-            flat[f"{self.headline.key}/{sequence.name}"] = sequence.mean("J", self.headline_protocol, LABEL_FREE)
+        if not self.of_images:
+            flat |= {f"{self.headline.key}/{name}": j for name, j in self.headline_by_name().items()}
         if cdnet := self.f_measures:
             flat[replace(self.headline, measure="F-measure", protocol="cdnet").key] = cdnet.overall
         return {key: value for key, value in flat.items() if not math.isnan(value)}

@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.foreground.choose import ForegroundRule, SegmentRoles, choose_grouping, group_mask
+from model.foreground.choose import ForegroundRule, SegmentRoles, choose_grouping, foreground_of_two, group_mask
 from model.foreground.evidence import ClipEvidence, all_groupings, grouping_masks
 from model.foreground.features import FeatureSource
 from model.foreground.merging import merge_segments
@@ -37,15 +37,17 @@ from model.video.spool import ProbabilitySpool
 from tasks.evaluation.benchmarks.types import BenchmarkSequence
 from tasks.evaluation.page import PictureRow, draw_frames
 from tasks.evaluation.scores import (
+    BORDER_RULE,
     GROUND_TRUTH_PER_FRAME,
+    GROUND_TRUTH_PER_IMAGE,
     LABEL_FREE,
     ONE_SEGMENT,
     ORACLE_PER_CLIP,
     ORACLE_PER_FRAME,
+    ORACLE_PER_IMAGE,
     FrameScores,
     SequenceScores,
 )
-from tasks.evaluation.stills import choices_in_still
 from tasks.prediction.clips import footage_clip, predict_clip, segment_chunks
 from tasks.training.adaptation import AdaptationRecord
 
@@ -81,11 +83,12 @@ def evaluate_sequence(
     table = np.stack(first.table)
     groupings = all_groupings(first.segments.frame_shape[0])
     label_free = np.array([groupings.index(chunk.grouping.segments) for chunk in first.chunks])
-    chosen = choose_groupings(table, label_free, first.merged_groups())
+    merged = first.merged_groups()
+    chosen = choose_groupings(table, label_free, merged)
     if roles is not None and roles.object_segment is not None:
         chosen[ONE_SEGMENT] = np.full(len(table), groupings.index((roles.object_segment,)))
     if first.is_still:
-        chosen = choices_in_still(chosen, first.merged_groups(), _upsample(first.segments[0], first.size))
+        chosen = choices_in_still(chosen, merged, _upsample(first.segments[0], first.size))
     scores = SequenceScores(
         name=sequence.name,
         num_frames=first.num_frames,
@@ -201,6 +204,21 @@ def choose_groupings(
     chosen[ORACLE_PER_CLIP] = np.full(num_frames, int(table.mean(0).argmax()), dtype=np.int64)
     chosen[ORACLE_PER_FRAME] = table.argmax(1).astype(np.int64)
     return chosen
+
+
+def choices_in_still(
+    chosen: Mapping[str, NDArray[np.int64]], merged: NDArray[np.int64] | None, soft: Tensor
+) -> dict[str, NDArray[np.int64]]:
+    """Convert the foreground choices of a clip into those of a still image, and add GWM's border rule.
+
+    ``merged`` holds the two merged groups, or None without features. ``soft`` holds the segments [k, H, W].
+    """
+    found = {choice: chosen[choice] for choice in (LABEL_FREE, ONE_SEGMENT) if choice in chosen}
+    if merged is not None:
+        masks = [group_mask(soft, all_groupings(len(soft))[group]) for group in merged[0]]
+        found[BORDER_RULE] = merged[:, foreground_of_two(torch.stack(masks))]
+        found[GROUND_TRUTH_PER_IMAGE] = chosen[GROUND_TRUTH_PER_FRAME]
+    return {**found, ORACLE_PER_IMAGE: chosen[ORACLE_PER_FRAME]}
 
 
 def score_rules(

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
-from typing import get_args
+from typing import cast, get_args
 
 import numpy as np
 from torch import Tensor
@@ -40,7 +40,6 @@ MERGING = "merging"
 PARAMETERS = (NUM_SEGMENTS, OBJECT_CHANNEL, FOREGROUND_RULE, MERGING)
 
 _RULES: tuple[ForegroundRule, ...] = ("motion", "appearance", "border")
-_MERGED_BY: tuple[MergingName, ...] = get_args(MergingName)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -133,11 +132,9 @@ def tuned_roles(roles: SegmentRoles, options: Sequence[TunedOption], parameters:
         best = max(channels, key=channels.__getitem__)
         roles = replace(roles, object_segment=best, evidence=evidence, rule="fixed", merging=None)
     if FOREGROUND_RULE in parameters:
-        rules: dict[str | int, ForegroundRule] = {rule: rule for rule in (*_RULES, "fixed")}
-        roles = replace(roles, rule=rules[best_option(options, FOREGROUND_RULE).value])
+        roles = replace(roles, rule=cast(ForegroundRule, best_option(options, FOREGROUND_RULE).value))
     if MERGING in parameters:
-        names: dict[str | int, MergingName] = {name: name for name in _MERGED_BY}
-        roles = replace(roles, merging=names[best_option(options, MERGING).value])
+        roles = replace(roles, merging=cast(MergingName, best_option(options, MERGING).value))
     return roles
 
 
@@ -150,7 +147,7 @@ def _masks_of(model: LoadedModel, probe: ClipProbe) -> Iterator[tuple[tuple[str,
     roles = replace(model.roles or count_roles(soft.shape[1], []), rule=None, merging=None)
     for rule in _RULES:
         yield (FOREGROUND_RULE, rule), group_mask(soft, choose_grouping(probe.evidence, rule, roles).segments) > 0.5
-    for name in _MERGED_BY:
+    for name in get_args(MergingName):
         evidence = copy(probe.evidence)
         merged = replace(roles, merging=name)
         count_merged(evidence, merged, probe.images, probe.segmentation, probe.flow)

@@ -19,8 +19,8 @@ from tasks.base.documents import read_json
 from tasks.base.errors import DatasetError
 from tasks.base.text import plural
 from tasks.decoding.annotations import decode_coco_mask
-from tasks.evaluation.benchmarks.files import frame_size, require_folder, require_size, shortened
-from tasks.evaluation.object_benchmark import ObjectSummary, choose_sequences
+from tasks.evaluation.benchmarks.files import choose_sequences, frame_size, require_folder, require_size, shortened
+from tasks.evaluation.benchmarks.types import ObjectSummary
 from tasks.footage.files import base_name, list_folder
 from tasks.footage.search import FootageItem
 from tasks.segmentation.objects import read_clip_ids, read_objects

@@ -60,6 +60,11 @@ class MetricPoint:
     timestamp_ms: int
 
 
+def _points_now(values: Mapping[str, float], step: int) -> list[MetricPoint]:
+    now_ms = time.time_ns() // 1_000_000
+    return [MetricPoint(key=key, value=value, step=step, timestamp_ms=now_ms) for key, value in values.items()]
+
+
 class TrackedRun:
     """An MLflow run to write to, without MLflow's global state (active run, tracking URI)."""
 
@@ -96,6 +101,10 @@ class TrackedRun:
         with self._request("log metrics"):
             for start in range(0, len(rows), _BATCH_LIMIT):
                 self._client.log_batch(self.run_id, metrics=rows[start : start + _BATCH_LIMIT])
+
+    def log_metrics(self, values: Mapping[str, float], step: int = 0) -> None:
+        """Log one point per value, with the current time."""
+        self.send(_points_now(values, step))
 
     def log_datasets(self, datasets: Sequence[DatasetPin]) -> None:
         """Record dataset versions as the run's training inputs; idempotent."""
@@ -200,10 +209,7 @@ class PendingPoints:
 
     def add(self, step: int, values: Mapping[str, float]) -> None:
         """Queue one point per value, with the current time."""
-        now_ms = time.time_ns() // 1_000_000
-        self.points += [
-            MetricPoint(key=key, value=value, step=step, timestamp_ms=now_ms) for key, value in values.items()
-        ]
+        self.points += _points_now(values, step)
 
     def up_to(self, last_step: int) -> list[MetricPoint]:
         """Return the points up to ``last_step``, which are to be sent."""

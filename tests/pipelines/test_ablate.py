@@ -38,6 +38,8 @@ def test_rows_are_run_once_and_a_failed_one_does_not_lose_the_others(rendered: P
     assert arflow["outcome"].startswith("failed: ")
     assert "holds optical flow by dis, expected arflow" in arflow["outcome"]
     assert arflow["J label-free"] is None
+    for file in (tmp_path / "tables").glob("flow-sources-*"):
+        assert not any(str(folder) in file.read_text() for folder in (tmp_path, rendered))
 
     # K=3 with these settings is the training that the row dis was: read, not run.
     result = ablate_gwm("segments", rows=["k2", "k3"], json_file=str(tmp_path / "copy.json"), **common)
@@ -106,8 +108,10 @@ def test_models_go_by_the_training_that_made_them() -> None:
         "/b/runs/same/model",
         "gwm",
         "/c/gwm/model",
+        "/c/tuned",
     ]
-    assert [short_name(model, models) for model in models] == ["gwm-v0", "amd-v0", *models[2:]]
+    names = ["gwm-v0", "amd-v0", "models:/gwm-v0/1", "same (4)", "same (5)", "gwm (6)", "gwm (7)", "tuned"]
+    assert [short_name(model, models) for model in models] == names
 
 
 def test_datasets_by_estimator_are_told_apart() -> None:

@@ -13,7 +13,7 @@ from pipelines.evaluate import evaluate_model
 from pipelines.resolve import require_model_name
 from pipelines.segment import segment_footage
 from tasks.base.errors import ConfigError, DatasetError, InputError, StorageError
-from tasks.evaluation.files import require_writable
+from tasks.evaluation.evaluate import require_writable
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.small_images import write_images
 from tests.tasks.support.tiny_models import saved_model

@@ -12,12 +12,9 @@ from tasks.base.errors import ConfigError, DatasetError
 from tasks.base.text import plural
 from tasks.evaluation.benchmarks.cdnet import CDNET
 from tasks.evaluation.benchmarks.fbms59 import FBMS59
-from tasks.evaluation.benchmarks.files import check_annotations as check_annotations
-from tasks.evaluation.benchmarks.files import missing_numbers, shortened
-from tasks.evaluation.benchmarks.stills import STILLS
+from tasks.evaluation.benchmarks.files import choose_sequences, missing_numbers, shortened
+from tasks.evaluation.benchmarks.paired import DAVIS16, RENDERED, REVIEWED, SEGTRACKV2, STILLS
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkFamily, BenchmarkSequence
-from tasks.evaluation.benchmarks.types import MaskFiles as MaskFiles
-from tasks.evaluation.benchmarks.videos import DAVIS16, RENDERED, REVIEWED, SEGTRACKV2
 from tasks.footage.files import list_folder
 from tasks.storage.location import location
 
@@ -50,23 +47,14 @@ def open_benchmark(name: str, root: str, sequences: Sequence[str] | None = None)
     family = BENCHMARKS[name]
     root = location(root).uri
     available = family.read(root)
-    is_named = sequences is not None
-    if sequences is None:
-        sequences = [sequence for sequence in family.published if sequence in available] or list(available)
-    unknown = [sequence for sequence in sequences if sequence not in available]
-    if unknown or not sequences:
-        raise ConfigError(
-            f"{', '.join(unknown) or 'no sequence'}: not in {name} at {root}; expected some of "
-            f"{shortened(sorted(available))}"
-        )
-    chosen = {sequence: available[sequence] for sequence in sequences}
+    chosen = {each: available[each] for each in choose_sequences(name, root, available, sequences, family.published)}
     return Benchmark(
         name=name,
         root=root,
         family=family,
         sequences=tuple(chosen.values()),
         coverage=_coverage(family, chosen),
-        notes=_compare(name, family.copies, chosen, is_named=is_named),
+        notes=_compare(name, family.copies, chosen, is_named=sequences is not None),
     )
 
 

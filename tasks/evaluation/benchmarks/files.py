@@ -1,16 +1,16 @@
-"""Lists the folders of a benchmark, and pairs masks with frames."""
+"""Lists the folders of a benchmark, pairs masks with frames, and validates them before anything is segmented."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing
 from pathlib import PurePosixPath
 
 import numpy as np
 
 from model.metrics.video import PROTOCOLS, ScoredFrames, counted_scores
-from tasks.base.errors import DatasetError, FootageError
+from tasks.base.errors import ConfigError, DatasetError, FootageError
 from tasks.base.text import plural
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkSequence, MaskFiles
 from tasks.footage.files import base_name, list_folder
@@ -19,6 +19,7 @@ from tasks.footage.search import FootageItem
 from tasks.storage.filesystems import fsspec_view
 
 _SHOWN = 8  # names in a message
+_INVERTED = 0.9  # fraction of the image border that is foreground, above which a mask is probably inverted
 
 
 def is_folder(address: str) -> bool:
@@ -89,9 +90,22 @@ def missing_numbers(files: Sequence[str]) -> list[int]:
     return sorted(set(range(min(numbers), max(numbers) + 1)) - numbers) if numbers else []
 
 
-# Validates the annotations of a benchmark before any sequence is segmented.
+def choose_sequences(
+    benchmark: str, root: str, present: Collection[str], names: Sequence[str] | None, published: Sequence[str] = ()
+) -> list[str]:
+    """Return the sequences to score: ``names``, or for None those of ``published`` that are present, or else all.
 
-_INVERTED = 0.9  # fraction of the image border that is foreground, above which a mask is probably inverted
+    Raises ConfigError if a name is not present, or there is none.
+    """
+    if names is None:
+        names = [name for name in published if name in present] or list(present)
+    unknown = [name for name in names if name not in present]
+    if unknown or not names:
+        raise ConfigError(
+            f"{', '.join(unknown) or 'no sequence'}: not in {benchmark} at {root}; expected some of "
+            f"{shortened(sorted(present))}"
+        )
+    return list(dict.fromkeys(names))
 
 
 def check_annotations(benchmark: Benchmark) -> tuple[str, ...]:
@@ -133,6 +147,11 @@ def frame_size(footage: FootageItem) -> tuple[int, ...]:
         return next(frames).shape[:2]
 
 
+def count_frames(footage: FootageItem) -> int:
+    """Return the number of frames by decoding them, since a video's header may be inexact."""
+    return sum(1 for _ in iterate_frames(footage, DecodeOptions(max_side=16)))
+
+
 def require_size(name: str, size: tuple[int, ...], expected: tuple[int, ...]) -> None:
     """Raise FootageError unless the annotation ``name`` has the size of its frame."""
     if size != expected:
@@ -164,14 +183,12 @@ def _check_frames(sequence: BenchmarkSequence, protocol: str) -> None:
             "annotation_mismatch",
             f"sequence {sequence.name} has no annotated frame to score; expected masks named like its frames",
         )
-    if num_frames != count:  # a video's header may be inexact
-        decoded = sum(1 for _ in iterate_frames(footage, DecodeOptions(max_side=16)))
-        if decoded != count:
-            raise FootageError(
-                "annotation_mismatch",
-                f"sequence {sequence.name} has {plural(decoded, 'frame')} and {plural(count, 'mask')}; expected one "
-                "mask for each frame, since they are paired in order",
-            )
+    if num_frames != count and (decoded := count_frames(footage)) != count:
+        raise FootageError(
+            "annotation_mismatch",
+            f"sequence {sequence.name} has {plural(decoded, 'frame')} and {plural(count, 'mask')}; expected one "
+            "mask for each frame, since they are paired in order",
+        )
     if not counted_scores([0.0] * len(numbers), protocol, ScoredFrames(numbers=numbers, num_frames=count)):
         raise FootageError(
             "too_short",

@@ -141,6 +141,21 @@ class Benchmark:
     notes: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, kw_only=True)
+class ObjectSummary:
+    """Scores of a benchmark that annotates each object by itself.
+
+    Attributes:
+        rows: One row per annotated object, or per sequence if the measures are not defined for single objects.
+        averages: By measure, with 1 as the best; the first is the headline.
+        notes: How the annotations depart from the benchmark's conventions, and how they were scored.
+    """
+
+    rows: list[dict[str, Any]]
+    averages: dict[str, float]
+    notes: tuple[str, ...] = ()
+
+
 def crop_central_square(pixels: NDArray[Any]) -> NDArray[Any]:
     """Return the central square of an image or mask, as torchvision's ``CenterCrop`` of the shorter side takes it."""
     height, width = pixels.shape[:2]

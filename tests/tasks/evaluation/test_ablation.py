@@ -184,6 +184,18 @@ def test_ours_stands_beside_the_papers(planned: Any) -> None:
     assert (page.count("data:annotation"), page.count("data:foreground")) == (1, 1)
 
 
+def test_a_table_names_no_local_folder(planned: Any, tmp_path: Path) -> None:
+    plan = planned("segments", rows=("k2", "k4"), overrides=(f"refinement.feature_weights={tmp_path}/dino.pth",))
+    k2, k4 = plan.rows
+    location(k4.scores).write_bytes(json.dumps(evaluation()).encode())
+    records = [row_record(plan, k2, "failed", f"{k2.dataset} is damaged"), row_record(plan, k4, "reused")]
+    document = table_document(plan, records)
+    assert tmp_path.name not in json.dumps(document) + table_page(document, {})
+    failed, reused = document["rows"]
+    assert (document["root"], failed["dataset"], failed["reason"]) == ("davis", "dataset", ".../dataset is damaged")
+    assert (reused["model"], reused["overrides"][0]) == ("models:/birds/1", "refinement.feature_weights=dino.pth")
+
+
 def evaluation() -> dict[str, Any]:
     """The part of an evaluation's JSON that a table reads, with scores that it must leave out."""
     label = {"measure": "J", "protocol": "gwm"}

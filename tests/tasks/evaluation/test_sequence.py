@@ -27,6 +27,7 @@ from model.video.refinement import CrfRefinement
 from tasks.base.errors import InputError
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.evaluation.benchmarks.types import BenchmarkSequence
+from tasks.evaluation.job import at_network_size, choose_network_size
 from tasks.evaluation.page import worst_frames
 from tasks.evaluation.scores import (
     BORDER_RULE,
@@ -39,7 +40,6 @@ from tasks.evaluation.scores import (
     ORACLE_PER_IMAGE,
 )
 from tasks.evaluation.sequence import choose_groupings, evaluate_sequence, score_rules
-from tasks.evaluation.stills import at_network_size, choose_network_size
 from tests.model.video.support import predictor_of
 from tests.shared import DAVIS, GOLDEN, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod, square_clip, write_davis

@@ -1,14 +1,17 @@
-"""Benchmarks whose videos are annotated in every frame: DAVIS2016, SegTrackv2, rendered and reviewed footage."""
+"""Benchmarks that pair every frame with a plain mask: DAVIS2016, SegTrackv2, rendered and reviewed footage, stills."""
 
 from __future__ import annotations
 
 import json
+from functools import partial
 from pathlib import Path
 
 from tasks.base.errors import DatasetError
-from tasks.evaluation.benchmarks.files import is_folder, paired_folders, require_folder, stem, subfolders
+from tasks.base.text import plural
+from tasks.decoding.annotations import decode_annotation
+from tasks.evaluation.benchmarks.files import is_folder, paired_folders, require_folder, shortened, stem, subfolders
 from tasks.evaluation.benchmarks.types import BenchmarkFamily, BenchmarkSequence, MaskFiles
-from tasks.footage.files import list_folder
+from tasks.footage.files import base_name, list_folder
 from tasks.footage.search import FootageItem
 from tasks.segmentation.results.relink import footage_of
 from tasks.segmentation.results.result_folder import RESULT_FILE
@@ -89,17 +92,14 @@ RENDERED = BenchmarkFamily(read=_read_rendered)
 def _read_reviewed(root: str) -> dict[str, BenchmarkSequence]:
     """Return every clip saved in ``gwm review``; saving declares the masks of all its frames correct."""
     results = sorted(location(root).local_path.glob(f"*/{RESULT_FILE}"))
-    found = {result.parent.name: _reviewed_sequence(result.parent) for result in results if _is_reviewed(result)}
+    reviewed = [result.parent for result in results if "review" in json.loads(result.read_bytes())]
+    found = {folder.name: _reviewed_sequence(folder) for folder in reviewed}
     videos = {name: sequence for name, sequence in found.items() if sequence.footage.kind != "image"}
     if not videos:
         raise DatasetError(
             f"{root}: no clip was saved in gwm review: run that, and save corrections or mark clips as reviewed"
         )
     return videos
-
-
-def _is_reviewed(result: Path) -> bool:
-    return "review" in json.loads(result.read_bytes())
 
 
 def _reviewed_sequence(folder: Path) -> BenchmarkSequence:
@@ -112,3 +112,50 @@ def _reviewed_sequence(folder: Path) -> BenchmarkSequence:
 
 
 REVIEWED = BenchmarkFamily(read=_read_reviewed)
+
+
+def _read_stills(root: str, parent: str, images: str, masks: str, central_square: bool) -> dict[str, BenchmarkSequence]:
+    """Pair the images and masks of two folders, with or without subfolders, in sorted order, as GWM's code does."""
+    base = f"{root}/{parent}" if is_folder(f"{root}/{parent}") else root
+    layout = f"{parent}/{images} and {parent}/{masks}"
+    pictures, annotations = (_sorted_images(require_folder(f"{base}/{folder}", layout)) for folder in (images, masks))
+    alone = [name for name in pictures if name not in annotations]
+    unused = [name for name in annotations if name not in pictures]
+    if len(pictures) != len(annotations) or (alone and len(alone) < len(pictures)) or not pictures:
+        raise DatasetError(
+            f"{base}: {plural(len(pictures), 'image')} and {plural(len(annotations), 'mask')}; images without a mask: "
+            f"{shortened(alone) or 'none'}; masks without an image: {shortened(unused) or 'none'}. "
+            "Expected one mask for each image, since they are paired in the order of their names"
+        )
+    return {
+        name: BenchmarkSequence(
+            name=name,
+            footage=FootageItem(uri=image, clip=name, kind="image"),
+            annotations=(MaskFiles(addresses=(mask,), decode=partial(decode_annotation, soft=True)),),
+            central_square=central_square,
+        )
+        for (name, image), mask in zip(pictures.items(), annotations.values(), strict=True)
+    }
+
+
+def _sorted_images(folder: str) -> dict[str, str]:
+    """Return the addresses of a folder's images by their path below it without extension, sorted by that path."""
+    listing = list_folder(folder)
+    images = {stem(file): file for file in listing.images}
+    for subfolder in listing.folders:
+        images |= {f"{base_name(subfolder)}/{stem(file)}": file for file in list_folder(subfolder).images}
+    return dict(sorted(images.items()))
+
+
+def _stills(parent: str, images: str, masks: str, num_images: int, *, central_square: bool = False) -> BenchmarkFamily:
+    read = partial(_read_stills, parent=parent, images=images, masks=masks, central_square=central_square)
+    return BenchmarkFamily(read=read, num_images=num_images, headline_protocol="images")
+
+
+STILLS: dict[str, BenchmarkFamily] = {
+    "cub": _stills("CUB_200_2011", "test_images", "test_segmentations", 1000, central_square=True),
+    "duts": _stills("DUTS", "DUTS-TE/DUTS-TE-Image", "DUTS-TE/DUTS-TE-Mask", 5019),
+    "ecssd": _stills("ECSSD", "images", "ground_truth_mask", 1000),
+    "dut-omron": _stills("DUT_OMRON", "DUT-OMRON-image", "pixelwiseGT-new-PNG", 5168),
+}
+"""Folders as in GWM's released notebook; numbers of test images as in the published lists."""
