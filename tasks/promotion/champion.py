@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from tasks.base.release import VERSION
 from tasks.base.settings import Settings
 from tasks.dataset.snapshot import DatasetPin
-from tasks.promotion.compare import Comparison, OnProgress
+from tasks.promotion.compare import HEADS, Comparison, OnProgress
 from tasks.promotion.decide import decide
 from tasks.promotion.evidence import Evidence, GateRule, Purpose
 from tasks.promotion.ledger import apply_decision, read_decisions
@@ -22,8 +22,6 @@ from tasks.training.plans import plan_training
 
 StartProgress = Callable[[], AbstractContextManager[OnProgress]]
 """Is called only if there is something to compare."""
-
-_INSIDE_PIPELINE = ("cue", "objectness")
 
 
 def offer_to_cameras(
@@ -68,7 +66,7 @@ def review_after_upgrade(
     Returns None for another kind of model, and if this version has decided on the champion already.
     """
     experiment = _files(champion, settings).experiment
-    if experiment.name == NO_MODEL or experiment.method.predictor not in _INSIDE_PIPELINE:
+    if experiment.name == NO_MODEL or experiment.method.predictor not in HEADS:
         return None
     for record in read_decisions(name, settings):
         is_about_it = record.challenger == champion and (record.promoted or record.kind == "upgrade")

@@ -16,19 +16,10 @@ from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.dataset.snapshot import DatasetPin
 from tasks.prediction.networks import preset_of_method
 from tasks.prediction.spec import PredictorSpec
-from tasks.promotion.cues import MIN_AREA
 from tasks.promotion.decide import is_clear
 from tasks.promotion.evidence import Evidence, GateRule, Measure, MeasuredClip, Purpose
-from tasks.promotion.excerpts import (
-    MIN_EXCERPTS,
-    Excerpt,
-    Known,
-    Segmented,
-    camera_name,
-    choose_excerpts,
-    segment_excerpts,
-)
-from tasks.promotion.scoring import MAX_AREA, scoring_of
+from tasks.promotion.excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
+from tasks.promotion.scoring import MAX_AREA, MIN_AREA, scoring_of
 from tasks.registry.bundled import NO_MODEL, realtime_files
 from tasks.registry.cameras import can_stream
 from tasks.registry.model_files import ModelFiles
@@ -38,6 +29,9 @@ from tasks.training.plans import TrainingPlan
 Model = ModelFiles | None
 """None is the default pipeline."""
 OnProgress = Callable[[int, int], None]
+
+HEADS = ("cue", "objectness")
+"""The values of ``MethodConfig.predictor`` of the models that run inside the default pipeline."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -157,13 +151,6 @@ class Comparison:
             if any(each.masks.any() for each in (labels, owns[index], others[index])):
                 scoring = scoring_of(excerpt, labels, self.device, with_features=self._reference == "quality")
                 measured = scoring.measure(owns[index], others[index])
-                measured = replace(
-                    measured,
-                    clip=str(excerpt),
-                    camera=camera_name(excerpt.window),
-                    recording=excerpt.window.clip.video_id,
-                    footage=excerpt.footage,
-                )
                 yield ComparedClip(excerpt=excerpt, challenger=owns[index], baseline=others[index], measured=measured)
             self._on_progress(index + 1, len(self.excerpts))
 
@@ -228,11 +215,9 @@ def _is_faster(challenger: ModelFiles, baseline: Model) -> bool:
     other = baseline.experiment.method if baseline else None
     if not isinstance(own, DetectorConfig):
         return False
-    return own.width < other.width if isinstance(other, DetectorConfig) else _kind(baseline) in ("cue", "objectness")
-
-
-def _kind(model: Model) -> str | None:
-    return model.experiment.method.predictor if model else None
+    if isinstance(other, DetectorConfig):
+        return own.width < other.width
+    return other is not None and other.predictor in HEADS
 
 
 def _degenerate_fraction(segmented: Sequence[Segmented]) -> float | None:

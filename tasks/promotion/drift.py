@@ -203,28 +203,28 @@ def footage_drift(dataset: str, settings: Settings, *, num_added: int = 0) -> Dr
     either group has fewer than MIN_VIDEOS.
     """
     snapshot = open_dataset(dataset)
-    champion = _champion_of(snapshot, settings)
-    seen = champion.trained_on.videos if champion else None
-    known, latest, new = choose_videos(snapshot.videos, seen, num_added)
+    champion, seen = _champion_of(snapshot, settings) or (None, None)
+    known, latest, new = choose_videos(snapshot.videos, seen.videos if seen else None, num_added)
     if min(len(known), len(new)) < MIN_VIDEOS:
         return None
     device = select_device(settings)
-    model = load_model(str(resolve_model(champion.reference, settings)), device=device) if champion else None
-    measured = [_measure(replace(snapshot, videos=videos), model, device) for videos in (known, new)]
-    comparisons = compare_samples(*(sample for sample, _ in measured))
+    model = load_model(str(resolve_model(champion, settings)), device=device) if champion else None
+    known_values, known_frames = _measure(replace(snapshot, videos=known), model, device)
+    new_values, new_frames = _measure(replace(snapshot, videos=new), model, device)
+    comparisons = compare_samples(known_values, new_values)
     if champion and any(comparison.has_drifted for comparison in comparisons):
         # The first videos of a new camera are drift; once the champion was trained on them, later ones are not.
-        last_known, _ = _measure(replace(snapshot, videos=latest), model, device)
-        comparisons = unlike_both(comparisons, compare_samples(last_known, measured[1][0]))
+        latest_values, _ = _measure(replace(snapshot, videos=latest), model, device)
+        comparisons = unlike_both(comparisons, compare_samples(latest_values, new_values))
     report = DriftReport(
         dataset=snapshot.uri,
         version=snapshot.version,
-        champion=champion.reference if champion else None,
+        champion=champion,
         num_new=len(new),
         comparisons=comparisons,
         page=(location(dataset) / PAGE).uri,
     )
-    _write_page(report, [frames for _, frames in measured])
+    _write_page(report, [known_frames, new_frames])
     return report
 
 
@@ -256,22 +256,16 @@ def look(frame: Image) -> tuple[float, float]:
     return float(grey.mean()), float(cv2.Laplacian(grey, cv2.CV_32F).std() / max(1.0, float(grey.std())))
 
 
-@dataclass(frozen=True, kw_only=True)
-class _Champion:
-    reference: str
-    trained_on: DatasetSnapshot
-
-
-def _champion_of(snapshot: DatasetSnapshot, settings: Settings) -> _Champion | None:
-    """Return the champion that was trained on this dataset; of several, the one with its newest version."""
+def _champion_of(snapshot: DatasetSnapshot, settings: Settings) -> tuple[str, DatasetSnapshot] | None:
+    """Return the champion that was trained on this dataset and the state that it has seen; of several, the newest."""
     found = []
     for model in list_models(settings):
         if CHAMPION in model.aliases and (trained_on := trained_state(model, snapshot, settings)):
             # Retraining on the footage of a rejected challenger would only repeat that rejection.
             judged = last_judged_version(read_decisions(model.name, settings), snapshot) or 0
             seen = open_dataset(snapshot.uri, judged) if judged > trained_on.version else trained_on
-            found.append(_Champion(reference=model.reference, trained_on=seen))
-    return max(found, key=lambda champion: champion.trained_on.version, default=None)
+            found.append((model.reference, seen))
+    return max(found, key=lambda each: each[1].version, default=None)
 
 
 def _measure(snapshot: DatasetSnapshot, model: LoadedModel | None, device: str) -> tuple[StatisticValues, list[Image]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Literal, get_args
@@ -24,6 +24,16 @@ MEASURES: dict[Measure, str] = {
     "fit": "fit to edges and motion",
     "motion": "IoU with motion masks",
     "coherence": "feature coherence",
+}
+
+ALL_FOOTAGE = "all"
+
+_REPORTED_FIELDS = {
+    "object_f1": "objects",
+    "precision": "precision",
+    "recall": "recall",
+    "mask_quality": "agreement",
+    "objects_per_frame": "objects_per_frame",
 }
 
 
@@ -183,14 +193,40 @@ class Evidence:
         return gains
 
     @property
-    def is_by_camera(self) -> bool:
-        """Whether two students are compared, so that no camera may lose. Earlier releases recorded no cameras."""
-        return not self.champion_is_teacher and any(clip.camera and clip.champion for clip in self.clips)
-
-    @property
     def is_against_no_model(self) -> bool:
         """Whether the default pipeline has the champion's place, and is scored like the challenger."""
         return self.champion_is_teacher and self.reference != "teacher"
+
+    def measures_by_camera(self) -> dict[str, dict[str, dict[str, float]]]:
+        """Return mean measures by camera or ``ALL_FOOTAGE``, then by ``model`` and ``baseline``, and then by name."""
+        cameras = sorted({clip.camera for clip in self.clips if clip.camera})
+        parts = {name: [clip for clip in self.clips if clip.camera == name] for name in cameras}
+        return {
+            name: {
+                "model": _means([clip.challenger for clip in clips]),
+                "baseline": _means([clip.champion for clip in clips if clip.champion]),
+            }
+            for name, clips in {ALL_FOOTAGE: self.clips, **parts}.items()
+            if clips
+        }
+
+    def metrics(self) -> dict[str, float]:
+        """Return MLflow metrics such as ``gate/model/recall``, ``gate/gain`` and ``camera/NAME/baseline/recall``."""
+        values = {
+            f"{'gate' if camera == ALL_FOOTAGE else f'camera/{camera}'}/{model}/{name}": value
+            for camera, models in self.measures_by_camera().items()
+            for model, measures in models.items()
+            for name, value in measures.items()
+        }
+        if self.gains:
+            values["gate/gain"] = fmean(self.gains)
+        return values
+
+
+def _means(measures: Sequence[MaskMeasures]) -> dict[str, float]:
+    values = {name: [getattr(each, field) for each in measures] for name, field in _REPORTED_FIELDS.items()}
+    known = {name: [value for value in each if value is not None] for name, each in values.items()}
+    return {name: fmean(each) for name, each in known.items() if each}
 
 
 @dataclass(frozen=True, kw_only=True)

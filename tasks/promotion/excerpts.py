@@ -29,7 +29,7 @@ from tasks.dataset.keyframes import split_keyframes
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.snapshot import ClipKey, DatasetPin, DatasetSnapshot
 from tasks.dataset.windows import Window, camera_of, sample_windows
-from tasks.prediction.clips import predict_clip, stored_clip
+from tasks.prediction.clips import ReadableClip, predict_clip, stored_clip
 from tasks.prediction.live import LiveSegmenter
 from tasks.prediction.measurements import sharing_measurements
 from tasks.prediction.pseudo_labels import as_pseudo_label, as_stored_ids
@@ -246,50 +246,37 @@ def segment_excerpts(spec: PredictorSpec, excerpts: Sequence[Excerpt], settings:
     missing = [each for each in excerpts if each.window.key not in results]
     is_brief = not settings.ray_address and sum(len(each.frames) for each in missing) < _MIN_POOL_FRAMES
     reads = {"the dataset": {each.window.dataset.uri for each in missing}}
-    map_items(
-        spec,
-        missing,
-        _segment_or_stream,
-        take,
-        settings,
-        limit=0 if is_brief else None,
-        reads=reads,
-        purpose="the gate",
-    )
+    map_items(spec, missing, _segment, take, settings, limit=0 if is_brief else None, reads=reads, purpose="the gate")
     return [results[each.window.key] for each in excerpts]
-
-
-def _segment_or_stream(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
-    return (_stream if excerpt.is_streamed else _segment)(model, excerpt)
-
-
-def _stream(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
-    clip = stored_clip(_reader(excerpt.window), 0, excerpt.frames)
-    stream = LiveSegmenter(model.predictor, clip.frame_rate or FRAME_RATE)
-    tracked = excerpt.tracked
-    masks = []
-    ids = []
-    for frame, each in zip(range(excerpt.frames.start, tracked[-1] + 1), clip.read(None), strict=False):
-        found = stream.update(each.image, None)
-        if frame in tracked:
-            ids.append(as_stored_ids(found.ids.astype(np.uint16)))
-        if frame in excerpt.scored:
-            masks.append(as_pseudo_label(torch.from_numpy(found.mask).float()) > 127)
-    return Segmented(masks=np.stack(masks), ids=ids)
 
 
 def _segment(model: LoadedPredictor, excerpt: Excerpt) -> Segmented:
     clip = stored_clip(_reader(excerpt.window), 0, excerpt.frames)
-    tracked = {excerpt.frames.index(each) for each in excerpt.tracked}
+    run = _streamed if excerpt.is_streamed else _predicted
     masks = []
     ids = []
-    with sharing_measurements(model, excerpt.segmented) as sharing:
-        predictions = predict_clip(sharing.predictor, clip, only=tracked)
-        for frame, (_, found) in zip(excerpt.tracked, predictions, strict=True):
-            ids.append(as_stored_ids(found.ids))
-            if frame in excerpt.scored:
-                masks.append(as_pseudo_label(found.soft_mask) > 127)
+    for frame, (foreground, labels) in zip(excerpt.tracked, run(model, excerpt, clip), strict=True):
+        ids.append(as_stored_ids(labels))
+        if frame in excerpt.scored:
+            masks.append(as_pseudo_label(foreground) > 127)
     return Segmented(masks=np.stack(masks), ids=ids)
+
+
+def _predicted(model: LoadedPredictor, excerpt: Excerpt, clip: ReadableClip) -> Iterator[tuple[torch.Tensor, Ids]]:
+    """Yield the foreground probability and the ids of each tracked frame."""
+    tracked = {excerpt.frames.index(each) for each in excerpt.tracked}
+    with sharing_measurements(model, excerpt.segmented) as sharing:
+        yield from ((found.soft_mask, found.ids) for _, found in predict_clip(sharing.predictor, clip, only=tracked))
+
+
+def _streamed(model: LoadedPredictor, excerpt: Excerpt, clip: ReadableClip) -> Iterator[tuple[torch.Tensor, Ids]]:
+    """Like ``_predicted``, with the frames given one at a time."""
+    stream = LiveSegmenter(model.predictor, clip.frame_rate or FRAME_RATE)
+    tracked = excerpt.tracked
+    for frame, each in zip(range(excerpt.frames.start, tracked[-1] + 1), clip.read(None), strict=False):
+        found = stream.update(each.image, None)
+        if frame in tracked:
+            yield torch.from_numpy(found.mask).float(), found.ids.astype(np.uint16)
 
 
 def camera_name(window: Window) -> str:

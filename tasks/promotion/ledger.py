@@ -8,7 +8,7 @@ next call with the same record completes it.
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import takewhile
 
@@ -21,9 +21,8 @@ from tasks.dataset.kept import known_frames
 from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.decide import decide, is_no_worse
 from tasks.promotion.evidence import Decision, Evidence, GateRule
-from tasks.promotion.metrics import log_measures
 from tasks.promotion.record import FORMAT, DecisionKind, DecisionRecord
-from tasks.promotion.upgrade import former_decisions
+from tasks.promotion.upgrade import DECISION_TAG, record_of_tags
 from tasks.registry.cameras import CAMERAS, point_cameras
 from tasks.registry.runs import TrackedRun, find_or_create_run, find_runs, open_run
 from tasks.registry.versions import (
@@ -65,7 +64,7 @@ def apply_decision(record: DecisionRecord, settings: Settings) -> DecisionRecord
         record = _read(run)
     run.set_tags({MODEL_TAG: record.model, "mlflow.note.content": record.reason})
     if record.evidence:
-        log_measures(run, record.evidence)
+        run.log_metrics(record.evidence.metrics())
     if record.kind == "cameras":
         if record.promoted:
             point_cameras(settings, record.model, record.challenger)
@@ -131,7 +130,9 @@ def apply_gate(
 
 def read_decisions(name: str, settings: Settings) -> list[DecisionRecord]:
     """Return the decisions on a model, newest first, those of the first release last."""
-    return [*_decisions(name, settings), *former_decisions(name, settings)]
+    runs = find_runs(settings, DECISION_TAG, "%", "FINISHED")
+    tagged = [DecisionRecord(key=run.run_id, time=run.finished_at(), **record_of_tags(run.tags())) for run in runs]
+    return [*_decisions(name, settings), *(record for record in tagged if record.model == name)]
 
 
 def last_judged_version(records: Iterable[DecisionRecord], dataset: DatasetSnapshot) -> int | None:
@@ -223,37 +224,11 @@ def delete_rejected_versions(name: str, settings: Settings) -> None:
             delete_version(settings, version)
 
 
-def promote_if_first(
-    reference: str,
-    settings: Settings,
-    *,
-    measure: Callable[[], Evidence] | None = None,
-    dataset_uri: str | None = None,
-    dataset_version: int | None = None,
-    dataset_content: str | None = None,
-) -> DecisionRecord | None:
-    """Make a registered version the champion if its name has none yet, or only the bundled weights.
-
-    If ``measure`` compares the model with a bundled baseline and it loses, the bundled weights become the champion.
-
-    Args:
-        measure: Measures the model's masks, so that a collapsed model is rejected. None skips that check.
-        dataset_uri: The training dataset, if the model was trained here.
-        dataset_version: Its version.
-        dataset_content: The hash of its footage.
-
-    Returns:
-        The decision; None if there is a champion already.
-    """
-    model = find_version(reference, settings)
-    champion = find_alias(settings, name=model.name, alias=CHAMPION)
-    if champion is not None and not is_no_model(settings, champion):
-        return None
-    pin = None
-    if dataset_uri is not None and dataset_version is not None:
-        pin = DatasetPin(uri=dataset_uri, version=dataset_version, content=dataset_content)
-    evidence = measure() if measure else None
-    return apply_gate(reference, champion.reference if champion else None, evidence, pin, "first model", settings)
+def promote_if_first(reference: str, settings: Settings) -> None:
+    """Make an imported version the champion if its name has none yet, or only the bundled weights."""
+    champion = find_alias(settings, name=find_version(reference, settings).name, alias=CHAMPION)
+    if champion is None or is_no_model(settings, champion):
+        apply_gate(reference, champion.reference if champion else None, None, None, "first model", settings)
 
 
 def _manual_record(

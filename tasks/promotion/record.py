@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
@@ -11,9 +9,8 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tasks.dataset.identity import earlier_state
 from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
-from tasks.promotion.decide import decide
-from tasks.promotion.earlier_rules import former_decision, former_t_test
 from tasks.promotion.evidence import Decision, Evidence, GateRule
+from tasks.promotion.upgrade import decide_as_of
 
 DecisionKind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade"]
 """What made the decision: the rule for a name's first model, the promotion gate, a user, or another ``Purpose``."""
@@ -68,9 +65,4 @@ class DecisionRecord(BaseModel):
         """Apply the recorded rule to the recorded evidence again; None for manual decisions."""
         if self.evidence is None or self.rule is None:
             return None
-        if self.format < 6:
-            return former_decision(self.evidence, self.rule)
-        rule = self.rule if self.format >= 10 else replace(self.rule, large_gain=math.inf)
-        if self.format == 6:
-            return former_t_test(self.evidence, replace(rule, min_veto_clips=1, prior_weight=0))
-        return (former_t_test if self.format < 9 else decide)(self.evidence, rule)
+        return decide_as_of(self.format, self.evidence, self.rule)

@@ -1,4 +1,7 @@
-"""Measures two models on one excerpt, by evidence that depends on neither."""
+"""Measures two models on one excerpt, by evidence that depends on neither.
+
+``mask_quality`` gets its motion masks and features from raw change and from the bundled networks.
+"""
 
 from __future__ import annotations
 
@@ -7,50 +10,58 @@ from dataclasses import replace
 from functools import cache
 
 import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
 
-from model.masks.shapes import Ids, Image
-from model.metrics.quality import Masks, agreement
-from model.video.footage import Footage
-from tasks.promotion.cues import MIN_AREA, CueExtractor, score_masks
+from model.masks.resize import downscale, resize_linear
+from model.masks.shapes import Ids, Image, Mask, select_components
+from model.masks.soft import resize_mask, roi_slices
+from model.metrics.quality import Masks, QualityCues, RoiFeatures, agreement, mask_quality
+from model.optical_flow.dis import DisEstimator
+from model.types import CLEAR_CHANGE
+from model.video.cues.trained import rois_around
 from tasks.promotion.evidence import MaskMeasures, MeasuredClip
-from tasks.promotion.excerpts import Excerpt, Segmented
+from tasks.promotion.excerpts import Excerpt, Segmented, camera_name, spread
 from tasks.promotion.objects import MAX_PIXELS, ObjectScores, ObjectScoring
+from tasks.registry.model_files import load_model, load_motion_model
 from tasks.training.detector.motion import WindowMotion, read_footage
+from tasks.weights.bundled import GWM_MODEL
 
 MAX_AREA = 0.8
 """A mask that covers a larger fraction of the frame counts as full."""
 
+MIN_AREA = 0.002
+"""A mask that covers a smaller fraction of the frame counts as empty."""
+
+_SIDE_PX = 448
+_NUM_WITH_FEATURES = 4
+_FALSE_MASK_PENALTY = 0.3  # about what finding a faint object gains
+_MIN_CHANGED = 0.1  # of a motion mask
+
 
 class Scoring:
-    """Holds the teacher's ``labels`` and the motion of a window.
+    """Holds the teacher's ``labels`` of an excerpt, and the motion of its window."""
 
-    Args:
-        scored, tracked: positions in the footage of the frames that ``Segmented`` has.
-        read: returns frames by such positions.
-    """
-
-    def __init__(
-        self,
-        footage: Footage,
-        scored: Sequence[int],
-        tracked: Sequence[int],
-        labels: Segmented,
-        read: Callable[[Sequence[int]], list[Image]],
-        extract: CueExtractor,
-    ) -> None:
-        motion = WindowMotion(footage, scored)
-        self._tracked = tracked
-        self._cues = extract(read, scored, labels.masks, motion.levels)
+    def __init__(self, excerpt: Excerpt, labels: Segmented, extract: CueExtractor) -> None:
+        start = excerpt.window.frames.start
+        motion = WindowMotion(read_footage(excerpt.window, MAX_PIXELS), [frame - start for frame in excerpt.scored])
+        self._excerpt = excerpt
+        self._tracked = [frame - start for frame in excerpt.tracked]
+        self._cues = extract(excerpt.read_images, excerpt.scored, labels.masks, motion.levels)
         self._objects = ObjectScoring(motion, self._by_frame(labels))
         self._measures = dict[Segmented, MaskMeasures]()
         self._min_areas = np.minimum(labels.masks.mean((1, 2)) / 4, MIN_AREA)
         self._rectangle = self._measure(centre_rectangle(labels.masks))
 
     def measure(self, challenger: Segmented, baseline: Segmented) -> MeasuredClip:
-        """Return the measures of both, without a name."""
+        """Return the measures of both."""
         own, other = self._objects.scores(self._by_frame(challenger), self._by_frame(baseline))
         return MeasuredClip(
-            clip="",
+            clip=str(self._excerpt),
+            camera=camera_name(self._excerpt.window),
+            recording=self._excerpt.window.clip.video_id,
+            footage=self._excerpt.footage,
             challenger=self._measures_of(challenger, own),
             champion=self._measures_of(baseline, other),
             rectangle=self._rectangle,
@@ -85,16 +96,8 @@ class Scoring:
 
 
 def scoring_of(excerpt: Excerpt, labels: Segmented, device: str, *, with_features: bool) -> Scoring:
-    """Return the scoring of an excerpt."""
-    start = excerpt.window.frames.start
-    return Scoring(
-        read_footage(excerpt.window, MAX_PIXELS),
-        [frame - start for frame in excerpt.scored],
-        [frame - start for frame in excerpt.tracked],
-        labels,
-        lambda positions: excerpt.read_images([start + each for each in positions]),
-        _extractor(device, with_features),
-    )
+    """Return the scoring of an excerpt. Its networks are loaded once in a process."""
+    return Scoring(excerpt, labels, _extractor(device, with_features))
 
 
 @cache
@@ -108,3 +111,65 @@ def centre_rectangle(like: Masks) -> Masks:
     masks = np.zeros_like(like)
     masks[:, height // 4 : height - height // 4, width // 4 : width - width // 4] = True
     return masks
+
+
+def score_masks(masks: Masks, cues: QualityCues) -> float:
+    """Return ``mask_quality``; or a penalty, so that masks far from any object are worse than none."""
+    return mask_quality(masks, cues) or -_FALSE_MASK_PENALTY * float(masks.any((1, 2)).mean())
+
+
+class CueExtractor:
+    """Holds the motion network, and DINOv2 if ``with_features``."""
+
+    def __init__(self, device: str = "cpu", *, with_features: bool = True) -> None:
+        self._device = device
+        self._flow = DisEstimator()
+        self._motion = load_motion_model(device).method
+        self._backbone = load_model(str(GWM_MODEL), device=device).method if with_features else None
+
+    def __call__(
+        self,
+        read: Callable[[Sequence[int]], list[Image]],
+        frames: Sequence[int],
+        labels: Masks,
+        changes: Sequence[Float[np.ndarray, "_h _w"]],
+    ) -> QualityCues:
+        """Return the cues of some frames of a clip, whose images ``read`` returns.
+
+        ``labels`` are the teacher's masks of these frames, and ``changes`` are from ``model.video.change.changes_in``.
+        """
+        images = read(frames)
+        flowing = (self._flowing(read([frame, frame + 1, frame - 1]), labels.shape[1:]) for frame in frames)
+        moving = np.stack(list(map(_moving, flowing, changes)))
+        subject = labels if labels.any() else moving
+        rois = rois_around(torch.from_numpy(subject).float(), 1.0)
+        features = []
+        if self._backbone is not None:
+            for frame in spread(np.flatnonzero(subject.any((1, 2))).tolist(), _NUM_WITH_FEATURES):
+                crop = images[frame][roi_slices(images[frame].shape, rois[frame])]
+                found = self._backbone.segment(_channels_first(crop)[None]).features
+                assert found is not None
+                features.append(RoiFeatures(frame=frame, roi=rois[frame], features=found[0].cpu()))
+        small = [downscale(image, _SIDE_PX) for image in images]
+        return QualityCues(images=small, moving=moving, objects=labels | moving, features=features)
+
+    def _flowing(self, images: Sequence[Image], size: tuple[int, ...]) -> Mask:
+        """Return what moves in the first image, on average over its optical flow to the others."""
+        first, *others = (_channels_first(downscale(image, _SIDE_PX)) for image in images)
+        flows = self._flow.flow([(self._flow.encode(first), self._flow.encode(other)) for other in others])
+        batch = first.expand(len(others), -1, -1, -1).to(self._device)
+        soft = self._motion.segment(batch, torch.stack(list(flows)).to(self._device)).probabilities[:, 1].mean(0)
+        mask = (resize_mask(soft.cpu(), size) > 0.5).numpy()
+        return mask if mask.mean() >= MIN_AREA else np.zeros_like(mask)
+
+
+def _moving(flowing: Mask, change: Float[np.ndarray, "_h _w"]) -> Mask:
+    """Return what clearly changes, and the motion masks around it. Those alone also mark noise in faint footage."""
+    is_changed = resize_linear(change, flowing.shape) > CLEAR_CHANGE
+    large = select_components(is_changed, is_changed, lambda area, _: area >= MIN_AREA / 4 * flowing.size)
+    confirmed = select_components(flowing, is_changed, lambda area, changed: changed > _MIN_CHANGED * area)
+    return np.asarray(large | confirmed)
+
+
+def _channels_first(image: Image) -> Tensor:
+    return torch.from_numpy(np.ascontiguousarray(image)).permute(2, 0, 1)

@@ -12,9 +12,9 @@ from tasks.dataset.keyframes import training_views
 from tasks.dataset.pseudo_labels import write_pseudo_labels
 from tasks.experiment.config import load_experiment
 from tasks.promotion.compare import Comparison
-from tasks.promotion.cues import CueExtractor, score_masks
 from tasks.promotion.excerpts import Segmented, choose_excerpts
-from tasks.promotion.pictures import ADDED, REMOVED, difference_picture
+from tasks.promotion.scoring import CueExtractor, score_masks
+from tasks.promotion.verdict import ADDED, REMOVED, difference_picture
 from tasks.registry.bundled import realtime_files
 from tasks.training.data.teachers import teacher_key
 from tasks.training.plans import plan_training

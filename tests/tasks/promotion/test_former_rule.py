@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from tasks.promotion.earlier_rules import confidence_in
-from tasks.promotion.earlier_rules import former_decision as decide
 from tasks.promotion.evidence import BenchmarkScores, Evidence, GateRule, MaskMeasures, MeasuredClip
 from tasks.promotion.record import DecisionRecord
+from tasks.promotion.upgrade import confidence_in
+from tasks.promotion.upgrade import former_decision as decide
 
 RULE = GateRule(confidence=0.7, min_gain=0.005)
 

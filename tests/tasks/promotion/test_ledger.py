@@ -13,6 +13,7 @@ from tasks.promotion import ledger
 from tasks.promotion.evidence import Decision
 from tasks.promotion.ledger import (
     apply_decision,
+    apply_gate,
     delete_rejected_versions,
     promote,
     promote_if_first,
@@ -61,7 +62,7 @@ def decided(version: int, *, promoted: bool = True) -> DecisionRecord:
 @pytest.mark.slow
 def test_the_history_of_a_model(settings: Settings) -> None:
     for version in (1, 2):
-        promote_if_first(f"models:/birds/{version}", settings, dataset_uri="data", dataset_version=7)
+        promote_if_first(f"models:/birds/{version}", settings)
     assert aliases(settings) == {CHAMPION: 1}
     apply_decision(decided(2, promoted=False), settings)
     assert aliases(settings) == {CHAMPION: 1}
@@ -115,7 +116,7 @@ def test_an_interrupted_decision_is_completed(settings: Settings, monkeypatch: p
 def test_a_first_model_that_has_collapsed_is_not_the_champion(settings: Settings) -> None:
     for version, degenerate in ((1, 1.0), (2, 0.0)):
         seen = gains(0.1, has_champion=False, degenerate=degenerate)
-        promote_if_first(f"models:/birds/{version}", settings, measure=lambda seen=seen: seen)
+        apply_gate(f"models:/birds/{version}", None, seen, None, "first model", settings)
     assert aliases(settings) == {CHAMPION: 2}
     crowned, refused = read_decisions("birds", settings)
     assert (crowned.promoted, refused.promoted) == (True, False)

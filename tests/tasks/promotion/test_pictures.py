@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import numpy as np
 
-from tasks.promotion.pictures import video_rows
+from tasks.promotion.verdict import video_rows
 
 
 def compared(name, gain, added):
