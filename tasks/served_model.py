@@ -1,5 +1,6 @@
 """The pyfunc behind ``mlflow.pyfunc.load_model`` and ``mlflow models serve``. It reads no pickle.
 
+``read_request`` bounds the memory that a request takes before MLflow has parsed it.
 Registered models name this module, so it must not be moved or renamed.
 """
 
@@ -28,8 +29,6 @@ from tasks.decoding.images import decode_image
 from tasks.prediction.networks import build_predictor, preset_of_method
 from tasks.registry.model_files import LoadedModel, load_model
 
-# Bounds the memory that a request to a served model takes before MLflow has parsed it.
-
 MAX_BYTES = 64_000_000
 MAX_VALUES = 9_000_000
 """Numbers, strings and lists. The pixels of a 1080p image are 8.3 million."""
@@ -38,7 +37,10 @@ _MAX_DEPTH = 16
 _MAX_PADDED_CHARACTERS = 128_000_000  # NumPy pads every value to the longest string, at four bytes a character
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _NOT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
+_MAX_CLIP_PIXELS = 256_000_000  # the frames of a clip are in memory together
+_SERVER_MODULE = "mlflow.pyfunc.scoring_server.app"
 _ADVICE = "send fewer or smaller images at a time, as JPEG files in Base64"
+_EXPECTED = "a list of image files in Base64, or RGB pixels [n >= 1, H, W, 3] as integers from 0 to 255"
 
 
 async def read_request(chunks: AsyncIterable[bytes], content_type: str) -> bytes:
@@ -72,13 +74,6 @@ def _check_json(body: bytes) -> None:
         raise InputError(f"the request is nested {depth} deep: expected a list of images, or pixels [n, H, W, 3]")
     if (num_values - 1) * longest > _MAX_PADDED_CHARACTERS:
         raise InputError(f"the request has {num_values} values, the longest of {longest} characters: {_ADVICE}")
-
-
-# The pyfunc behind ``mlflow.pyfunc.load_model`` and ``mlflow models serve``. It reads no pickle.
-
-_SERVER_MODULE = "mlflow.pyfunc.scoring_server.app"
-_MAX_CLIP_PIXELS = 256_000_000  # the frames of a clip are in memory together
-_EXPECTED = "a list of image files in Base64, or RGB pixels [n >= 1, H, W, 3] as integers from 0 to 255"
 
 
 class _BadRequestError(InputError, MlflowException):
@@ -120,27 +115,22 @@ class ServedModel:
             clips = [list(decoded)] if is_clip else ([image] for image in decoded)
             return {"masks": np.array([_as_png(each.mask) for clip in clips for each in self._predictor.predict(clip)])}
         pixels = _pixels_in(images)
-        masks, probabilities = zip(
-            *(self._segment_clip(pixels) if is_clip else map(self._segment, pixels)), strict=True
-        )
+        if is_clip:
+            found = [(each.mask, each.segments[None]) for each in self._predictor.predict(list(pixels))]
+        else:
+            found = [self._segment(image) for image in pixels]
+        masks, probabilities = zip(*found, strict=True)
         return {"masks": np.stack(masks), "probabilities": torch.cat(probabilities).numpy()}
 
-    def _segment_clip(self, frames: NDArray[np.uint8]) -> list[tuple[NDArray[np.bool_], Float[Tensor, "1 k h w"]]]:
-        return [(each.mask, each.segments[None]) for each in self._predictor.predict(list(frames))]
-
-    @torch.no_grad()
-    def _network_output(self, image: NDArray[np.uint8]) -> Float[Tensor, "1 k h w"]:
-        return self.loaded.method.segment(
-            torch.from_numpy(image[None].copy()).permute(0, 3, 1, 2).float()
-        ).probabilities
-
-    def _segment(self, image: NDArray[np.uint8]) -> tuple[NDArray[np.bool_], Float[Tensor, "1 k h w"]]:
+    def _segment(self, image: Image) -> tuple[Mask, Float[Tensor, "1 k h w"]]:
         outputs: list[Tensor] = []
         chunk = self._predictor.segment_chunk([image], on_batch=lambda _, found: outputs.append(found.probabilities))
         (prediction,) = self._predictor.render([chunk], [image])
-        # Other pipelines run another network, or the model's own on another input.
-        is_reusable = isinstance(self._predictor.config.pipeline, TrainedMethod)
-        return prediction.mask, outputs[0] if is_reusable else self._network_output(image)
+        if isinstance(self._predictor.config.pipeline, TrainedMethod):
+            return prediction.mask, outputs[0]
+        with torch.no_grad():  # other pipelines run another network, or the model's own on another input
+            batch = torch.from_numpy(image[None].copy()).permute(0, 3, 1, 2).float()
+            return prediction.mask, self.loaded.method.segment(batch).probabilities
 
 
 def _load_pyfunc(path: str) -> ServedModel:

@@ -23,7 +23,6 @@ _OTHER_IMAGES = {".gif": "left out animations that a search skips: {}. To read o
     (".arw", ".cr2", ".cr3", ".dng", ".exr", ".jp2", ".jxl", ".nef", ".orf", ".psd", ".raf", ".rw2"),
     "left out images that gwm cannot decode: {}. Export them as JPEG or TIFF",
 )
-_UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB")
 
 
 def print_table(rows: Sequence[Mapping[str, Any]], *, title: str) -> None:
@@ -73,14 +72,10 @@ def print_json(value: Any) -> None:
 
 
 def readable_bytes(number: float) -> str:
-    """Format a number of bytes with three significant digits, in decimal units."""
-    if number == 1:
-        return "1 byte"
-    unit = 0
-    while number >= 999.5 and unit < len(_UNITS) - 1:
-        number = number / 1000
-        unit = unit + 1
-    return f"{number:.0f} {_UNITS[unit]}" if unit == 0 or number >= 99.5 else f"{number:.3g} {_UNITS[unit]}"
+    """Format a number of bytes in decimal units."""
+    from humanize import naturalsize  # imported late to keep start-up fast
+
+    return naturalsize(number).replace("Byte", "byte")
 
 
 def _without_secrets(text: str) -> str:

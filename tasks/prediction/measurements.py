@@ -1,4 +1,4 @@
-"""Lets the teacher and the models of a comparison share their measurements of a window, through the dataset."""
+"""Measurements of a dataset's window: its raw change, and those that the teacher and compared models share."""
 
 from __future__ import annotations
 
@@ -35,9 +35,6 @@ def sharing_measurements(loaded: LoadedPredictor, window: Window) -> Iterator[Lo
     yield replace(loaded, predictor=loaded.predictor.with_cache(cache))
     if cache.reused_fraction < 0.25:
         write_cached(file, cache.to_bytes())
-
-
-# Measures the raw change in a window of a dataset, for a training's labels.
 
 
 def window_changes(

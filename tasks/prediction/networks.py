@@ -174,30 +174,13 @@ def build_predictor(
         estimator: usually the one that ``config.flow.estimator`` names; None computes no optical flow.
         device: where the networks run.
     """
-    cue = model.method if model.experiment.method.predictor == "cue" else None
-    method = load_motion_model(device).method if cue else model.method
-    objectness: Callable[[], Things] | None = None
-    bundled_cue = None
-    if config.pipeline.uses_objectness:
-        objectness = cache(partial(load_things_model, device))
-        if isinstance(head := method, Things):
-            method = load_motion_model(device).method
-            objectness = lambda: head  # noqa: E731
-        if not isinstance(head, Things) or _stands_for_bundled_head(model):
-            bundled_cue = _preloaded_head(device)
-    is_bundled = config.pipeline.is_causal and model.weights_sha256 == realtime_files().weights_sha256
-    foreground = bundled_foreground(device) if is_bundled else _foreground(method, device)
     networks = Networks(
-        segmenter=method,
+        segmenter=model.method,
         flow_estimator=estimator if config.pipeline.uses_flow else None,
-        objectness=objectness,
-        cue=cue,
-        bundled_cue=bundled_cue,
         instance_embedding=_instance_embedding(),
-        foreground=foreground,
+        foreground=bundled_foreground(device),
         following=bundled_foreground(device, FOLLOWING_NETWORK),
-        faint=foreground if is_bundled or (isinstance(method, RealtimeModel) and method.config.sees_faint) else None,
-        instances=instances_of(method, device),
+        instances=instances_of(model.method, device),
         close_ups=bundled_instances(device, CLOSE_UP_NETWORK),
         refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(SAM2_WEIGHTS).path, device) if config.sam2 else None,
@@ -205,7 +188,37 @@ def build_predictor(
         default=cache(partial(_default_networks, config.pipeline, device)),
         device=torch.device(device),
     )
+    if model.experiment.method.predictor == "cue":
+        networks = replace(networks, cue=model.method, segmenter=load_motion_model(device).method)
+    elif isinstance(model.method, RealtimeModel):
+        networks = _with_realtime(networks, model, config.pipeline)
+    elif isinstance(model.method, FirstStudent):
+        networks = replace(networks, foreground=None)
+    if config.pipeline.uses_objectness:
+        networks = _with_objectness(networks, model, device)
     return VideoPredictor(config, networks)
+
+
+def _with_realtime(networks: Networks, model: LoadedModel, pipeline: Pipeline) -> Networks:
+    """Give a real-time model's network the foreground. The bundled model keeps the network with its detector head."""
+    assert isinstance(model.method, RealtimeModel)
+    if pipeline.is_causal and model.weights_sha256 == realtime_files().weights_sha256:
+        return replace(networks, faint=networks.foreground)
+    own = model.method.network.folded().to(networks.device)
+    return replace(networks, foreground=own, faint=own if model.method.config.sees_faint else None)
+
+
+def _with_objectness(networks: Networks, model: LoadedModel, device: str) -> Networks:
+    """Add the heads on DINOv2. A model of the method ``things`` takes the place of both, unless it is bundled."""
+    head = model.method
+    if not isinstance(head, Things):
+        objectness = cache(partial(load_things_model, device))
+        return replace(networks, objectness=objectness, bundled_cue=_preloaded_head(device))
+    bundled_sha256 = read_description(location(THINGS_MODEL))["weights_sha256"]
+    is_bundled = model.experiment.name == NO_MODEL or model.weights_sha256 == bundled_sha256
+    motion = load_motion_model(device).method
+    bundled_cue = _preloaded_head(device) if is_bundled else None
+    return replace(networks, segmenter=motion, objectness=lambda: head, bundled_cue=bundled_cue)
 
 
 def _default_networks(detection: Pipeline, device: str) -> Networks | None:
@@ -219,23 +232,11 @@ def _default_networks(detection: Pipeline, device: str) -> Networks | None:
     return build_predictor(config, load_motion_model(device), estimator, device).networks
 
 
-def _stands_for_bundled_head(model: LoadedModel) -> bool:
-    """Return whether an objectness model is the one that earlier releases ran by default."""
-    bundled_sha256 = read_description(location(THINGS_MODEL))["weights_sha256"]
-    return model.experiment.name == NO_MODEL or model.weights_sha256 == bundled_sha256
-
-
 def _preloaded_head(device: str) -> Callable[[], Method]:
     """Start loading the bundled head, which overlaps with the motion segmentation. A failed load is tried again."""
     load = partial(load_model, str(GWM_MODEL), device=device)
     loading = ThreadPoolExecutor(1, "objectness").submit(load)
     return cache(lambda: (load() if loading.exception() else loading.result()).method)
-
-
-def _foreground(method: Method, device: str) -> ForegroundNetwork | None:
-    if isinstance(method, RealtimeModel):
-        return method.network.folded().to(device)
-    return None if isinstance(method, FirstStudent) else bundled_foreground(device)
 
 
 def instances_of(method: Method, device: str = "cpu") -> InstanceNetwork:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-from pathlib import Path
 
 from safetensors.torch import load as load_safetensors
 from safetensors.torch import save as save_safetensors
@@ -27,9 +26,9 @@ def is_bundled(reference: str) -> bool:
     return reference == REALTIME and not any(map(is_model, (location(REALTIME), location(REALTIME) / ARTIFACT_NAME)))
 
 
-def bundled_files(network: Path = DETECTOR_NETWORK) -> dict[str, bytes]:
+def bundled_files() -> dict[str, bytes]:
     """Return the two files of the bundled model. They depend only on its weights, so its results can be reused."""
-    state = load_safetensors(network.read_bytes())
+    state = load_safetensors(DETECTOR_NETWORK.read_bytes())
     for_masks = {name: value for name, value in state.items() if not name.startswith("detector")}
     weights = save_safetensors({f"network.{name}": value for name, value in for_masks.items()})
     experiment = ExperimentConfig(name=REALTIME, method=RealtimeConfig())
@@ -42,10 +41,10 @@ def bundled_files(network: Path = DETECTOR_NETWORK) -> dict[str, bytes]:
     return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
 
 
-def realtime_files(network: Path = DETECTOR_NETWORK) -> ModelFiles:
-    """Return the bundled real-time model in memory, or that of other weights ``network``."""
-    files = bundled_files(network)
-    folder = location(network.parent)
+def realtime_files() -> ModelFiles:
+    """Return the bundled real-time model in memory."""
+    files = bundled_files()
+    folder = location(DETECTOR_NETWORK.parent)
     return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])
 
 

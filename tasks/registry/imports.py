@@ -18,7 +18,6 @@ import hashlib
 import re
 import tempfile
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,11 +31,10 @@ from model.weights import fit_state_dict, load_state_dict, save_state_dict, sha2
 from tasks.base.errors import ConfigError, InputError, WeightsError
 from tasks.base.settings import Settings
 from tasks.experiment.config import ExperimentConfig, resolve_experiment
-from tasks.registry.bundled import is_bundled
 from tasks.registry.code_version import code_version
 from tasks.registry.model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
 from tasks.registry.pyfunc import log_model
-from tasks.registry.registry import register_model, resolve_model
+from tasks.registry.registry import is_path, register_model, resolve_model
 from tasks.registry.runs import find_or_create_run, flatten
 from tasks.storage.location import Location, location, temporary_beside
 from tasks.weights.catalogue import NAMED_WEIGHTS
@@ -82,8 +80,7 @@ def import_checkpoint(request: ImportRequest, settings: Settings) -> ImportedChe
         WeightsError: The file is unreadable, of an unknown kind, or does not match its network exactly.
         ModelNotFoundError: The folder holds no model.
     """
-    source = request.source
-    if is_bundled(source) or source.startswith(("models:/", "runs:/")) or location(source).is_folder():
+    if not is_path(request.source) or location(request.source).is_folder():
         return _import_model(request, settings)
     file = fetch_weights(request.source, request.sha256, cache=settings.weights_path)
     state = load_state_dict(file.path)
@@ -157,10 +154,8 @@ def _log(
     run = find_or_create_run(settings, import_id, tags=tags, params=flatten(experiment.model_dump(mode="json")))
     here = {"training_id": import_id, "mlflow_run_id": run.run_id, "code_version": code_version()}
     provenance = (trained.provenance if trained else Provenance()).model_copy(update={**here, "initial_model": origin})
-    with (
-        tempfile.TemporaryDirectory(prefix="gwm-import-") if request.out is None else nullcontext(request.out) as place
-    ):
-        package = _folder(place)
+    with tempfile.TemporaryDirectory(prefix="gwm-import-") as temporary:
+        package = _folder(temporary if request.out is None else request.out)
         roles = trained.roles if trained else None
         digest = save_model(package, method, experiment=experiment, provenance=provenance, roles=roles)
         reference = log_model(run, package)

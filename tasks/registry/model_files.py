@@ -47,7 +47,7 @@ from tasks.weights.features import fetch_backbone
 WEIGHTS_FILE = "model.safetensors"
 DESCRIPTION_FILE = "model.json"
 _FORMAT = 1
-_ROLES = "segment_roles"  # absent in models of earlier releases and in imported ones
+_ROLES = "segment_roles"  # optional: imported models have none
 _MAX_BYTES = {DESCRIPTION_FILE: 1 << 20, WEIGHTS_FILE: 2 << 30}
 _MAX_CAUSE_CHARACTERS = 300
 _UNKNOWN_KEY_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a pydantic model, and of a dataclass
@@ -151,7 +151,7 @@ class ModelFiles:
     @property
     def roles(self) -> SegmentRoles | None:
         """Which segments are foreground, if known."""
-        return _roles_of(self.description)
+        return _Description.model_validate(self.description).segment_roles
 
 
 def save_model(
@@ -269,7 +269,7 @@ def load_model(source: ModelFiles | Location | str | None, *, device: str | torc
         WeightsError: The weights were altered or do not fit the network, or its frozen backbone is unavailable.
     """
     files = source if isinstance(source, ModelFiles) else read_model_files(source)
-    experiment = _experiment_of(files.description, files.folder)
+    experiment = files.experiment
     with _reading(files.folder / DESCRIPTION_FILE):
         method = build_method(experiment.method)
     method.attach_backbone(fetch_backbone)
@@ -278,9 +278,9 @@ def load_model(source: ModelFiles | Location | str | None, *, device: str | torc
         method=method.to(device).eval(),
         experiment=experiment,
         provenance=Provenance.model_validate(files.description["provenance"]),
-        weights_sha256=files.description["weights_sha256"],
+        weights_sha256=files.weights_sha256,
         uri=files.folder.uri,
-        roles=_roles_of(files.description),
+        roles=files.roles,
     )
 
 
@@ -367,10 +367,6 @@ def unpack_weights(weights: bytes, source: Location) -> dict[str, Tensor]:
         return load_safetensors(weights)
     except SafetensorError as error:
         raise DamagedModelError(f"{source.uri}: {WEIGHTS_FILE} is damaged ({_brief(str(error))})") from error
-
-
-def _roles_of(description: dict[str, Any]) -> SegmentRoles | None:
-    return _Description.model_validate(description).segment_roles
 
 
 def _experiment_of(description: dict[str, Any], folder: Location) -> ExperimentConfig:

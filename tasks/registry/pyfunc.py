@@ -29,16 +29,8 @@ from tasks.weights.bundled import MOTION_MODEL
 REQUIREMENTS = (
     *("torch", "torchvision", "timm", "numpy", "jaxtyping", "opencv-python-headless", "numba", "scikit-learn", "scipy"),
     *("pyarrow", "deltalake", "fsspec", "av", "pillow", "pydantic", "pydantic-settings", "pyyaml", "jinja2"),
-    *(
-        "safetensors",
-        "huggingface-hub",
-        "imagehash",
-        "pillow-heif",
-        "pycocotools",
-        "zlib-ng",
-        "psutil",
-        "mlflow",
-    ),
+    *("safetensors", "huggingface-hub", "imagehash", "pillow-heif", "pycocotools", "zlib-ng", "psutil", "mlflow"),
+    *("filelock", "tenacity", "humanize"),
 )
 """What the archived source imports to serve a model: the project's dependencies except orchestration, S3 and CLI."""
 
@@ -51,7 +43,7 @@ def log_model(run: TrackedRun, package: Location) -> str:
     """Log the model in folder ``package`` to a run, replacing an earlier copy; return ``runs:/<id>/model``."""
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", message=".*Any type hint is inferred as AnyType", category=UserWarning)
-        import mlflow.pyfunc  # local: see mlflow_client in runs.py
+        import mlflow.pyfunc  # local: see runs.py
 
     needs_motion = read_experiment(package).method.predictor in ("objectness", "cue", "objects")
     example = np.zeros((1, 16, 24, 3), np.uint8)

@@ -84,7 +84,8 @@ def register_logged(settings: Settings, *, name: str, logged_model: str) -> Regi
         make_safe(run_id, source, settings)  # an earlier release may have logged it
         if not versions and not client.search_registered_models(f"name='{name}'"):
             client.create_registered_model(name)
-        return as_registered(client.create_model_version(name, source, run_id))
+        created = client.create_model_version(name, source, run_id)
+    return as_registered(name, created.version, run_id, created.source)
 
 
 def _artifact_of(run: re.Match[str]) -> str:
@@ -99,16 +100,19 @@ def register_no_model(settings: Settings, *, name: str, realtime: bool = False) 
     files = bundled_files() if realtime else no_model_files()
     identity = f"{NO_MODEL}-{hashlib.sha256(files[DESCRIPTION_FILE] + name.encode()).hexdigest()[:12]}"
     run = find_or_create_run(settings, identity, tags={NO_MODEL_TAG: True}, params={})
-    log_model(run, location(_cached(files[DESCRIPTION_FILE], settings, partial(_write_files, files))))
+    log_model(run, location(_cached_files(files, settings)))
     run.set_status("FINISHED")
     return register_model(settings, name=name, run_id=run.run_id)
 
 
 def absolute_reference(reference: str) -> str:
     """Make a relative path in a reference absolute, for processes that have another working directory."""
-    return (
-        reference if is_bundled(reference) or reference.startswith(("models:/", "runs:/")) else location(reference).uri
-    )
+    return location(reference).uri if is_path(reference) else reference
+
+
+def is_path(reference: str) -> bool:
+    """Return whether a reference is a path or URI, and names neither the bundled model nor one in MLflow."""
+    return not (is_bundled(reference) or reference.startswith(("models:/", "runs:/")))
 
 
 def resolve_model(reference: str, settings: Settings) -> Path:
@@ -118,8 +122,7 @@ def resolve_model(reference: str, settings: Settings) -> Path:
     Raises ModelNotFoundError, which lists the existing models, or WeightsError if the files are missing or damaged.
     """
     if is_bundled(reference):
-        files = bundled_files()
-        return _cached(files[DESCRIPTION_FILE], settings, partial(_write_files, files))
+        return _cached_files(bundled_files(), settings)
     if reference == REALTIME:
         logger.warning("using the model in the folder ./realtime; rename it to use the bundled model of that name")
     if reference.startswith("models:/"):
@@ -174,9 +177,14 @@ def _way_on(lost: RegisteredModel, settings: Settings) -> str:
     return advice
 
 
-def _write_files(files: Mapping[str, bytes], folder: Path) -> None:
-    for name, content in files.items():
-        (folder / name).write_bytes(content)
+def _cached_files(files: Mapping[str, bytes], settings: Settings) -> Path:
+    """Return a folder of the cache with these files of a model."""
+
+    def write(folder: Path) -> None:
+        for name, content in files.items():
+            (folder / name).write_bytes(content)
+
+    return _cached(files[DESCRIPTION_FILE], settings, write)
 
 
 def _fetch_from_mlflow(run_id: str | None, uri: str, reference: str, settings: Settings) -> Path:
@@ -189,7 +197,7 @@ def _fetch_from_mlflow(run_id: str | None, uri: str, reference: str, settings: S
 
 def _download(uri: str, reference: str, settings: Settings) -> Path:
     def download(target: Path) -> None:
-        import mlflow.artifacts  # local: see mlflow_client in runs.py
+        import mlflow.artifacts  # local: see runs.py
 
         try:
             with mlflow_errors(f"fetch {uri}"):

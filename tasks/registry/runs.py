@@ -5,12 +5,12 @@ Metric points are queued, stored with the next checkpoint, and only then sent. P
 again with the same timestamps, which MLflow deduplicates; points after the last checkpoint are recomputed.
 
 Every request first checks that the server is reachable, because MLflow's own client would retry for four minutes.
+MLflow is imported in functions, because that takes a second, and ``gwm --help`` does not need it.
 """
 
 from __future__ import annotations
 
 import errno
-import fcntl
 import hashlib
 import json
 import logging
@@ -68,23 +68,19 @@ def _points_now(values: Mapping[str, float], step: int) -> list[MetricPoint]:
 class TrackedRun:
     """An MLflow run to write to, without MLflow's global state (active run, tracking URI)."""
 
-    def __init__(self, client: Any, run_id: str) -> None:
+    def __init__(self, client: Any, run_id: str, *, prefix: str = "", metric_prefix: str = "") -> None:
         self._client = client
         self.run_id = run_id
-        self.prefix = ""
-        self._metric_prefix = ""
+        self.prefix = prefix
+        self._metric_prefix = metric_prefix
 
     def part_of_run(self, name: str) -> TrackedRun:
         """Return a handle for a further model of the run, whose metrics, files and tags get the prefix ``name/``."""
-        part = TrackedRun(self._client, self.run_id)
-        part.prefix = part._metric_prefix = f"{name}/"
-        return part
+        return TrackedRun(self._client, self.run_id, prefix=f"{name}/", metric_prefix=f"{name}/")
 
     def with_curves(self, name: str) -> TrackedRun:
         """Return a handle whose metrics alone get the prefix ``name/``."""
-        part = TrackedRun(self._client, self.run_id)
-        part._metric_prefix = f"{name}/"
-        return part
+        return TrackedRun(self._client, self.run_id, metric_prefix=f"{name}/")
 
     def read_curves(self, prefix: str) -> list[MetricPoint]:
         """Return all points of the metrics whose names start with ``prefix``."""
@@ -95,7 +91,7 @@ class TrackedRun:
 
     def send(self, points: Sequence[MetricPoint]) -> None:
         """Log metric points; sending a point again changes nothing. Raises StorageError."""
-        from mlflow.entities import Metric  # local: see mlflow_client
+        from mlflow.entities import Metric
 
         rows = [Metric(self._metric_prefix + it.key, it.value, it.timestamp_ms, it.step) for it in points]
         with self._request("log metrics"):
@@ -108,7 +104,7 @@ class TrackedRun:
 
     def log_datasets(self, datasets: Sequence[DatasetPin]) -> None:
         """Record dataset versions as the run's training inputs; idempotent."""
-        from mlflow.entities import Dataset, DatasetInput, InputTag  # local: see mlflow_client
+        from mlflow.entities import Dataset, DatasetInput, InputTag
 
         inputs = []
         for pin in datasets:
@@ -148,9 +144,7 @@ class TrackedRun:
 
     def delete_files(self, *names: str) -> None:
         """Delete the artifact files or folders with these names, if they exist."""
-        from mlflow.store.artifact.artifact_repository_registry import (
-            get_artifact_repository,
-        )  # local: see mlflow_client
+        from mlflow.store.artifact.artifact_repository_registry import get_artifact_repository
 
         with self._request("delete files of a run"):
             stored = [artifact.path for artifact in self._client.list_artifacts(self.run_id)]
@@ -240,7 +234,7 @@ def find_run(settings: Settings, run_id: str) -> TrackedRun | None:
 
     Raises StorageError when MLflow can not be reached.
     """
-    from mlflow.exceptions import MlflowException  # local: see mlflow_client
+    from mlflow.exceptions import MlflowException
 
     client = mlflow_client(settings)
     with mlflow_errors(f"find run {run_id}"):
@@ -306,10 +300,7 @@ def flatten(tree: Mapping[str, Any], prefix: str = "") -> dict[str, object]:
 
 
 def mlflow_client(settings: Settings) -> Any:
-    """Return an MLflow client of the configured store; the embedded one is created on first use.
-
-    MLflow is imported in functions because that takes a second, and ``gwm --help`` does not need it.
-    """
+    """Return an MLflow client of the configured store; the embedded one is created on first use."""
     silence_mlflow()
     bypass_proxy_for_loopback()
     require_reachable(settings.tracking_uri)
@@ -323,11 +314,12 @@ def mlflow_client(settings: Settings) -> Any:
 @contextmanager
 def _creating_alone(tracking_uri: str) -> Iterator[None]:
     """Lock an SQLite store while a client opens it. The first creates its tables, and a second at once would fail."""
+    from filelock import FileLock  # imports asyncio
+
     with ExitStack() as held:
         if tracking_uri.startswith("sqlite:///"):
-            file = Path(f"{urlsplit(tracking_uri).path[1:]}.lock")
             with suppress(OSError):  # a store in a read-only folder exists already
-                fcntl.flock(held.enter_context(file.open("a")), fcntl.LOCK_EX)
+                held.enter_context(FileLock(f"{urlsplit(tracking_uri).path[1:]}.lock"))
         yield
 
 

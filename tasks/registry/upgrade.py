@@ -33,7 +33,7 @@ def make_safe(run_id: str, uri: str, settings: Settings) -> bool:
     """Log the model at ``uri`` again if it requires ``gwm``. Returns whether it is safe now, and warns if not."""
     if not requires_pypi_gwm(uri, settings):
         return True
-    import mlflow.artifacts  # local: see mlflow_client in runs.py
+    import mlflow.artifacts  # local: see runs.py
 
     from tasks.registry.pyfunc import log_model  # imports torch
 
@@ -54,7 +54,7 @@ def make_safe(run_id: str, uri: str, settings: Settings) -> bool:
 
 def requires_pypi_gwm(uri: str, settings: Settings) -> bool:
     """Return whether a logged model lists ``gwm`` in its requirements."""
-    import mlflow.artifacts  # local: see mlflow_client in runs.py
+    import mlflow.artifacts  # local: see runs.py
 
     with suppress(StorageError), mlflow_errors(f"read {uri}"), tempfile.TemporaryDirectory() as folder:
         file = mlflow.artifacts.download_artifacts(

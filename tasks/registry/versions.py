@@ -7,7 +7,7 @@ import os
 import re
 import sqlite3
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPException
@@ -22,69 +22,6 @@ from tasks.registry.moved_home import follow_moved_home
 from tasks.registry.runs import ARTIFACT_NAME, mlflow_client, mlflow_errors, open_run
 from tasks.registry.upgrade import make_safe, repair_store_once
 
-# Looks up a registered model without MLflow's client, whose import and start take several seconds.
-#
-# The registry is asked every time, because aliases move and versions are deleted. Whatever is unusual here, such as
-# a token, another database or another schema, is left to the client.
-
-_REFERENCE = re.compile(r"models:/(?P<name>[^/@]+)(?:@(?P<alias>[^/@]+)|/(?P<version>[1-9][0-9]{0,8}))")
-_TIMEOUT_SECONDS = 2.0
-
-
-def quick_version(reference: str, tracking_uri: str) -> dict[str, Any] | None:
-    """Return the fields of the ``RegisteredModel`` that a reference names; None if MLflow's client has to find it."""
-    wanted = _REFERENCE.fullmatch(reference)
-    server = urlsplit(tracking_uri)
-    if wanted is None or os.environ.get("MLFLOW_WORKSPACE"):
-        return None
-    query = {key: value for key, value in wanted.groupdict().items() if value}
-    with suppress(OSError, HTTPException, sqlite3.Error, ValueError, LookupError, TypeError):
-        if server.scheme == "sqlite":
-            return _from_database(Path(tracking_uri.removeprefix("sqlite:///")), query)
-        if server.scheme in ("http", "https") and "@" not in tracking_uri:
-            return _from_server(tracking_uri, query)
-    return None
-
-
-def _from_database(file: Path, query: dict[str, str]) -> dict[str, Any]:
-    name = query["name"]
-    place = f"{file.absolute().as_uri()}?mode=ro"
-    with closing(sqlite3.connect(place, _TIMEOUT_SECONDS, uri=True)) as database:
-        aliases = dict(database.execute("SELECT alias, version FROM registered_model_aliases WHERE name = ?", [name]))
-        version = int(query.get("version") or aliases[query["alias"]])
-        ((run_id, source),) = database.execute(
-            "SELECT run_id, source FROM model_versions "
-            "WHERE name = ? AND version = ? AND current_stage != 'Deleted_Internal'",
-            [name, version],
-        )
-    own = [alias for alias, number in aliases.items() if int(number) == version]
-    return _fields({"name": name, "version": version, "run_id": run_id, "source": source, "aliases": own})
-
-
-def _from_server(tracking_uri: str, query: dict[str, str]) -> dict[str, Any]:
-    bypass_proxy_for_loopback()
-    route = "registered-models/alias" if "alias" in query else "model-versions/get"
-    address = f"{tracking_uri.rstrip('/')}/api/2.0/mlflow/{route}?{urlencode(query)}"
-    request = Request(address)
-    user, password = (os.environ.get(f"MLFLOW_TRACKING_{part}") for part in ("USERNAME", "PASSWORD"))
-    if user and password:
-        request.add_unredirected_header("Authorization", f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}")
-    with urlopen(request, timeout=_TIMEOUT_SECONDS) as reply:
-        return _fields(json.load(reply)["model_version"])
-
-
-def _fields(version: dict[str, Any]) -> dict[str, Any]:
-    return {
-        "name": version["name"],
-        "version": int(version["version"]),
-        "run_id": version.get("run_id") or None,
-        "artifact_uri": version["source"],
-        "aliases": tuple(sorted(version.get("aliases", ()))),
-    }
-
-
-# The versions in MLflow's model registry and their aliases. Nothing here reads a model, or imports torch.
-
 RIVAL = "detector"
 """The part of a default training's run that has its second model: ``runs:/<id>/detector/model``."""
 
@@ -95,6 +32,9 @@ PREVIOUS = "previous"
 """Alias of the preceding champion, which ``gwm rollback`` restores."""
 
 NO_MODEL_TAG = "gwm.no_model"
+
+_REFERENCE = re.compile(r"models:/(?P<name>[^/@]+)(?:@(?P<alias>[^/@]+)|/(?P<version>[1-9][0-9]{0,8}))")
+_TIMEOUT_SECONDS = 2.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -169,8 +109,8 @@ def list_models(settings: Settings, *, name: str | None = None) -> tuple[Registe
         for model in _every(client.search_registered_models, f"name='{name}'" if name else None):
             aliases = dict(client.get_registered_model(model.name).aliases)
             for version in _every(client.search_model_versions, f"name='{model.name}'"):
-                own = sorted(alias for alias, number in aliases.items() if int(number) == int(version.version))
-                found.append(as_registered(version, own))
+                own = [alias for alias, number in aliases.items() if int(number) == int(version.version)]
+                found.append(as_registered(model.name, version.version, version.run_id, version.source, own))
     return tuple(sorted(found, key=lambda model: (model.name, model.version)))
 
 
@@ -180,8 +120,8 @@ def find_version(reference: str, settings: Settings) -> RegisteredModel:
     Raises ModelNotFoundError, which lists the existing models.
     """
     _open_store(settings)
-    if fields := quick_version(reference, settings.tracking_uri):
-        return RegisteredModel(**fields)
+    if found := quick_version(reference, settings.tracking_uri):
+        return found
     name = re.split("[/@]", reference.removeprefix("models:/"))[0]
     for model in list_models(settings, name=name) if name and "'" not in name else ():
         if reference in (model.reference, *(f"models:/{name}@{alias}" for alias in model.aliases)):
@@ -211,12 +151,56 @@ def existing_models(settings: Settings) -> str:
     return ", ".join(names) or "a registered model, of which there is none yet: train one with --register NAME"
 
 
-def as_registered(version: Any, aliases: Any = ()) -> RegisteredModel:
-    """Convert a model version of MLflow."""
-    return RegisteredModel(
-        name=version.name,
-        version=int(version.version),
-        run_id=version.run_id or None,
-        artifact_uri=version.source,
-        aliases=tuple(aliases),
-    )
+def as_registered(
+    name: str, version: int | str, run_id: str | None, source: str, aliases: Iterable[str] = ()
+) -> RegisteredModel:
+    """Convert the fields of a model version of MLflow."""
+    own = tuple(sorted(aliases))
+    return RegisteredModel(name=name, version=int(version), run_id=run_id or None, artifact_uri=source, aliases=own)
+
+
+def quick_version(reference: str, tracking_uri: str) -> RegisteredModel | None:
+    """Look up a version without MLflow's client, whose import and start take several seconds.
+
+    The registry is asked every time, because aliases move and versions are deleted. Returns None for whatever is
+    unusual, such as a token, another database or another schema, which is left to the client.
+    """
+    wanted = _REFERENCE.fullmatch(reference)
+    server = urlsplit(tracking_uri)
+    if wanted is None or os.environ.get("MLFLOW_WORKSPACE"):
+        return None
+    query = {key: value for key, value in wanted.groupdict().items() if value}
+    with suppress(OSError, HTTPException, sqlite3.Error, ValueError, LookupError, TypeError):
+        if server.scheme == "sqlite":
+            return _from_database(Path(tracking_uri.removeprefix("sqlite:///")), query)
+        if server.scheme in ("http", "https") and "@" not in tracking_uri:
+            return _from_server(tracking_uri, query)
+    return None
+
+
+def _from_database(file: Path, query: dict[str, str]) -> RegisteredModel:
+    name = query["name"]
+    place = f"{file.absolute().as_uri()}?mode=ro"
+    with closing(sqlite3.connect(place, _TIMEOUT_SECONDS, uri=True)) as database:
+        aliases = dict(database.execute("SELECT alias, version FROM registered_model_aliases WHERE name = ?", [name]))
+        version = int(query.get("version") or aliases[query["alias"]])
+        ((run_id, source),) = database.execute(
+            "SELECT run_id, source FROM model_versions "
+            "WHERE name = ? AND version = ? AND current_stage != 'Deleted_Internal'",
+            [name, version],
+        )
+    own = [alias for alias, number in aliases.items() if int(number) == version]
+    return as_registered(name, version, run_id, source, own)
+
+
+def _from_server(tracking_uri: str, query: dict[str, str]) -> RegisteredModel:
+    bypass_proxy_for_loopback()
+    route = "registered-models/alias" if "alias" in query else "model-versions/get"
+    request = Request(f"{tracking_uri.rstrip('/')}/api/2.0/mlflow/{route}?{urlencode(query)}")
+    user, password = (os.environ.get(f"MLFLOW_TRACKING_{part}") for part in ("USERNAME", "PASSWORD"))
+    if user and password:
+        request.add_unredirected_header("Authorization", f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}")
+    with urlopen(request, timeout=_TIMEOUT_SECONDS) as reply:
+        found = json.load(reply)["model_version"]
+    aliases = found.get("aliases", ())
+    return as_registered(found["name"], found["version"], found.get("run_id"), found["source"], aliases)

@@ -1,4 +1,4 @@
-"""Build feature extractors by name, for merging segments and for the objectness prior, and fetch their weights."""
+"""Loads pretrained backbones under the parameter names of ``model/``, and builds the features that merge segments."""
 
 from __future__ import annotations
 
@@ -14,10 +14,9 @@ from model.networks.pretrained import convert_backbone
 from model.weights import load_state_dict
 from tasks.base.credentials import conceal
 from tasks.base.errors import WeightsError
-from tasks.storage.downloads import OnBytes
 from tasks.weights.fetch import fetch_weights
 
-# Load a pretrained backbone and convert its parameter names to those that the networks in ``model/`` use.
+_DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -30,34 +29,23 @@ class Backbone:
 
 
 def load_backbone(
-    reference: str,
-    sha256: str | None = None,
-    *,
-    networks: tuple[str, ...] = (),
-    cache: Path | None = None,
-    on_bytes: OnBytes | None = None,
+    reference: str, sha256: str | None = None, *, networks: tuple[str, ...] = (), cache: Path | None = None
 ) -> Backbone:
     """Fetch, read and convert a backbone.
 
     Args:
         reference: a name, a path or a URI (see ``fetch.py``).
         networks: the allowed architectures; empty allows any.
-        on_bytes: receives the download progress.
 
     Raises:
         WeightsError: if the weights are missing, incomplete or of another architecture.
     """
-    local = fetch_weights(reference, sha256, networks=networks, cache=cache, on_bytes=on_bytes)
+    local = fetch_weights(reference, sha256, networks=networks, cache=cache)
     found = convert_backbone(load_state_dict(local.path), source=reference)
     found.require_whole(reference)
     if networks and found.network is not None and found.network not in networks:
         raise WeightsError(f"{reference} is a {found.network}: expected {' or '.join(networks)}")
     return Backbone(source=reference, sha256=local.sha256, state=found.state)
-
-
-# Build feature extractors by name, for merging segments and for the objectness prior, and fetch their weights.
-
-_DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images
 
 
 @dataclass(frozen=True, kw_only=True)

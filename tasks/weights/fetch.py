@@ -13,7 +13,6 @@ The workers of a cluster download nothing: they copy what they lack from the dri
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import tempfile
@@ -99,10 +98,11 @@ def _copy_from_driver(reference: str, sha256: str | None, path: Path) -> None:
     """Write the driver's weights to ``path`` unless it exists. The workers of a node take turns, so only one does."""
     if _is_file(path):
         return
+    from filelock import FileLock  # imports asyncio
+
     with ExitStack() as stack:
         with suppress(OSError):  # without the lock, several workers write the same file
-            lock = stack.enter_context(Path(tempfile.gettempdir(), f"gwm-weights-{os.getuid()}.lock").open("a"))
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            stack.enter_context(FileLock(Path(tempfile.gettempdir(), f"gwm-weights-{os.getuid()}.lock")))
         if not _is_file(path):
             publish(path, on_driver(_read_weights, reference, sha256))
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 from model.errors import InputError, WeightsError
@@ -44,19 +43,13 @@ def uses_device(name: str) -> bool:
 
 
 def build_estimator(
-    name: str,
-    weights: str | None = None,
-    sha256: str | None = None,
-    device: str = "cpu",
-    *,
-    cache_dir: Path | None = None,
+    name: str, weights: str | None = None, sha256: str | None = None, device: str = "cpu"
 ) -> OpticalFlowEstimator:
     """Build an estimator by name, downloading its weights if they are not cached.
 
     Args:
         weights: a reference for ``fetch_weights``, or a torchvision name such as C_T_V1; None uses ``DEFAULT_WEIGHTS``.
         sha256: of the weights; required with a URI.
-        cache_dir: the download cache; None uses the one in the settings.
 
     Raises:
         InputError: for an unknown name.
@@ -77,7 +70,7 @@ def build_estimator(
         )
     torchvision_name = f"{network}-{reference.lower().replace('_', '-')}"
     reference = torchvision_name if torchvision_name in NAMED_WEIGHTS else reference
-    path = fetch_weights(reference, sha256, networks=(network,), cache=cache_dir).path
+    path = fetch_weights(reference, sha256, networks=(network,)).path
     if network in DEFAULT_WEIGHTS:
         from model.optical_flow.raft import RaftEstimator  # torchvision takes seconds to import; DIS does without
 

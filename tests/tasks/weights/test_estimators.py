@@ -48,7 +48,7 @@ def test_the_name_asked_for_is_the_name_recorded(name: str, random_weights: dict
         assert first[1].shape == (2, 40, 60)
 
 
-def test_wrong_names_and_weights_are_errors(random_weights: dict[str, Path], tmp_path: Path) -> None:
+def test_wrong_names_and_weights_are_errors(random_weights: dict[str, Path]) -> None:
     for arguments, message in (
         (("raft",), r"no optical flow estimator 'raft'.*raft-large"),
         (("dis", "C_T_V2"), "DIS optical flow takes no weights, got C_T_V2"),
@@ -59,18 +59,19 @@ def test_wrong_names_and_weights_are_errors(random_weights: dict[str, Path], tmp
         (("pwc", str(random_weights["arflow"])), "does not fit PwcNet"),
     ):
         with pytest.raises((InputError, WeightsError), match=message):
-            build_estimator(*arguments, cache_dir=tmp_path)
+            build_estimator(*arguments)
 
 
 def test_raft_has_default_weights_and_knows_torchvisions_names(
     random_weights: dict[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("GWM_WEIGHTS_DIR", str(tmp_path))
     name = DEFAULT_WEIGHTS["raft-small"]
     weights = random_weights["raft-small"]
     monkeypatch.setitem(NAMED_WEIGHTS, name, replace(NAMED_WEIGHTS[name], sha256=sha256_of(weights)))
-    shutil.copy(weights, cached_file(name, tmp_path))
+    shutil.copy(weights, cached_file(name))
     for given in (None, "C_T_V1", name):
-        assert build_estimator("raft-small", given, cache_dir=tmp_path).weights_sha256 == sha256_of(weights)
+        assert build_estimator("raft-small", given).weights_sha256 == sha256_of(weights)
 
 
 def test_gaps_are_a_preset_or_a_list() -> None:
