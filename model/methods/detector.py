@@ -22,7 +22,7 @@ from model.masks.resize import resize_area
 from model.masks.shapes import Image
 from model.methods.base import Method, MethodConfig, PredictorKind, TrainingViews
 from model.methods.detector_network import FrameDetector, decoded_cells
-from model.networks.foreground_network import SIZE_MULTIPLE, Objects
+from model.networks.foreground_network import SIZE_MULTIPLE, Objects, working_size
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 # Fine-tuning with frozen batch normalisation.
@@ -87,7 +87,6 @@ def _describe(image: Image) -> Float[np.ndarray, " c"]:
 
 # The trained detector (method ``detector``): the bundled network, fine-tuned on the objects that motion has verified.
 
-_MAX_ENLARGEMENT = 1.5
 _MAX_WIDTH = 4
 _VIEW_CHANNELS = 384  # of the bundled head's DINOv2
 _LOSS_WEIGHTS = {"cross_entropy": 4.0, "soft_iou_loss": 1.0, "centre_loss": 0.5, "box_loss": 0.75, "quality_loss": 2.0}
@@ -132,13 +131,6 @@ class DetectorConfig(MethodConfig):
     def predictor(self) -> PredictorKind:
         """The network finds the objects itself."""
         return "objects"
-
-
-def working_size(height: int, width: int, max_pixels: int) -> tuple[int, int]:
-    """Return the rows and columns at which a detector sees a frame."""
-    scale = min(_MAX_ENLARGEMENT, (max_pixels / (height * width)) ** 0.5)
-    rows, columns = (max(2, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in (height, width))
-    return rows, columns
 
 
 class Detector(Method):

@@ -25,6 +25,13 @@ _BOX_UNIT_PX = 12.0
 _DETECTOR = "detector"  # begins the names of the layers that ``DetectorNetwork`` adds
 
 
+def working_size(height: int, width: int, max_pixels: int, max_enlargement: float = 1.5) -> tuple[int, int]:
+    """Return the rows and columns at which these networks see a frame: about ``max_pixels``, in whole tiles."""
+    scale = min(max_enlargement, (max_pixels / (height * width)) ** 0.5)
+    rows, columns = (max(2, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in (height, width))
+    return rows, columns
+
+
 class Foreground(NamedTuple):
     """The output of ``ForegroundNetwork`` for frames of H x W pixels, or h x w cells."""
 

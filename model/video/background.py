@@ -20,6 +20,7 @@ VISIBLE_CHANGE = 32
 _NUM_SAMPLES = 24
 _SPREAD_QUANTILE = 0.8
 EVEN_LEVELS = 8.0  # by which a featureless background varies
+_CALM_SPREAD = 16.0  # its largest median spread
 _EXCLUDED = 1 << 10  # sorts after every grey level
 _GAIN_STEP = 4  # the exposure is estimated on every fourth row and column
 
@@ -69,9 +70,7 @@ def temporal_median(images: Iterable[np.ndarray]) -> np.ndarray:
     return ordered[len(ordered) // 2]
 
 
-def is_featureless(
-    samples: UInt8[np.ndarray, "n h w 3"], max_contrast: float = EVEN_LEVELS, max_spread: float = 16.0
-) -> bool:
+def is_featureless(samples: UInt8[np.ndarray, "n h w 3"]) -> bool:
     """Return whether the plate is flat and calm, like open water or sky. It is then valid however the camera moves.
 
     A fifth of the plate may show the object that the camera follows, but not at its border, where the ground would.
@@ -79,9 +78,9 @@ def is_featureless(
     plain = estimate_background(samples, np.zeros(samples.shape[:3], bool))
     plate = plain.plate
     border = np.concatenate([plate[0], plate[-1], plate[:, 0], plate[:, -1]])
-    is_mostly_flat = np.quantile(np.abs(plate - np.median(border, 0)), 0.8, (0, 1)).max() < 2 * max_contrast
-    is_flat = plate.std((0, 1)).max() < max_contrast or (is_mostly_flat and border.std(0).max() < max_contrast)
-    return bool(is_flat and np.median(plain.spread) < max_spread)
+    is_mostly_flat = np.quantile(np.abs(plate - np.median(border, 0)), 0.8, (0, 1)).max() < 2 * EVEN_LEVELS
+    is_flat = plate.std((0, 1)).max() < EVEN_LEVELS or (is_mostly_flat and border.std(0).max() < EVEN_LEVELS)
+    return bool(is_flat and np.median(plain.spread) < _CALM_SPREAD)
 
 
 def match_exposure(image: Image, target: Image) -> Image:

@@ -18,11 +18,13 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor, nn
 
+from model.masks.shapes import Image
 from model.methods.base import AnySizeSegmenter, Method
 from model.networks.dino_segmenter import DinoSegmenter, resize_input
 from model.precision import computes_bfloat16
 from model.types import Segmentation
 from model.video.flow import ChunkFlow
+from model.video.masks import as_tensor
 from model.video.spool import ProbabilitySpool
 
 Value = TypeVar("Value")
@@ -112,9 +114,6 @@ def _parsed(stored: bytes) -> dict[str, Any]:
         return {}
 
 
-# Runs a head on a frozen DINOv2. With a cache, all heads share the tokens of an image.
-
-
 def segment_at(
     model: Method,
     images: UInt8[Tensor, "b 3 H W"],
@@ -123,12 +122,21 @@ def segment_at(
     *,
     allows_bfloat16: bool = False,
 ) -> Segmentation:
-    """Return ``model.segment_at(images, size)``."""
+    """Return ``model.segment_at(images, size)``. With a cache, all heads on DINOv2 share the tokens of an image."""
     network = getattr(model, "network", None)
     if not isinstance(network, DinoSegmenter):
         return cast(AnySizeSegmenter, model).segment_at(images, size)
     tokens = _tokens(network, images, size, cache, allows_bfloat16)
     return network.decode(resize_input(images.to(tokens.device), size), tokens)
+
+
+def segment_image(
+    head: Method, image: Image, cache: MeasurementCache | None, *, allows_bfloat16: bool = False
+) -> Segmentation:
+    """Like ``segment_at``, for a head of the default training, which spends its patches at the image's aspect ratio."""
+    assert head.frozen_tokens is not None
+    size = head.frozen_tokens.input_size(*image.shape[:2])
+    return segment_at(head, as_tensor(image)[None], size, cache, allows_bfloat16=allows_bfloat16)
 
 
 def segment_with_both(

@@ -79,10 +79,14 @@ class CameraMotion:
         return any(stretch.is_static for stretch in self.stretches)
 
     @property
+    def size(self) -> tuple[int, ...]:
+        """Rows and columns of each image."""
+        return self.stretches[0].images[0].shape[:2]
+
+    @property
     def num_pixels(self) -> int:
         """Of each image."""
-        rows, columns = self.stretches[0].images[0].shape[:2]
-        return int(rows * columns)
+        return self.size[0] * self.size[1]
 
     def at(self, frames: Sequence[int]) -> CameraMotion:
         """Return the estimate for some frames of a chunk that is a single static stretch, from its first frame on."""

@@ -165,8 +165,7 @@ class ChunkMasks:
     @classmethod
     def of(cls, camera: CameraMotion, masks: Iterable[Float[Tensor, "h w"]]) -> ChunkMasks:
         """Return masks of any size at the size of the camera's images, and register the camera."""
-        size = camera.stretches[0].images[0].shape[:2]
-        return cls(camera=camera, masks=ProbabilitySpool(resize_mask(mask, size) for mask in masks)).registered()
+        return cls(camera=camera, masks=ProbabilitySpool(resize_mask(mask, camera.size) for mask in masks)).registered()
 
     def cells_at(self, frame: int) -> Float[np.ndarray, "6 h w"] | None:
         """Return the centres and boxes of a frame, if a ``DetectorNetwork`` has drawn its mask."""

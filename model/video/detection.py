@@ -42,8 +42,6 @@ from model.video.tracking.detection import Detections
 from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
 
-# Speeds up a detector on a CPU: it searches one frame of several whole, and the others only near its objects.
-
 _MARGIN_PX = 8  # by which an object may move from one frame to the next, beside a share of its size
 _MARGIN_SHARE = 0.33
 _STEP_TILES = 2  # few distinct sizes, because the convolution library prepares its kernels for each
@@ -54,7 +52,7 @@ _NO_OBJECT = -20.0  # a logit
 def find_from_middle(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -> list[DetectorOutput]:
     """Search the middle one of consecutive frames, each with its plate, and follow its objects in both directions.
 
-    A frame in which an object is lost is searched too, because the object may be fast.
+    This speeds up a CPU. A frame in which an object is lost is searched too, because the object may be fast.
     """
     middle = len(pairs) // 2
     found = {middle: find_objects(network, [pairs[middle]])[0]}
@@ -93,8 +91,6 @@ def _lines_near(spans_px: Float[np.ndarray, "n 2"], length_px: int) -> Int[np.nd
     nearest = np.sort(np.argsort(beyond_px, kind="stable")[:count])
     return np.ravel(tiles_px[nearest] + np.arange(SIZE_MULTIPLE))
 
-
-# The pipeline of a trained detector: its boxes and foreground in each frame, and tracks in hindsight.
 
 _MAX_SIDE_PX = 960
 _NUM_PREVIEWED = 17  # the first and the last of these frames tell the field

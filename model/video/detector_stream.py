@@ -10,13 +10,13 @@ import numpy as np
 from model.masks.regions import regions_in
 from model.masks.resize import resize_fast
 from model.masks.shapes import Image
-from model.methods.detector import Detector, working_size
+from model.methods.detector import Detector
+from model.networks.foreground_network import working_size
 from model.networks.small_unet import folded
 from model.video.background import IDENTITY, match_exposure, temporal_median, warp_affine
 from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import Stabiliser
-from model.video.footage import zoomed_shift, zoomed_transform
-from model.video.foreground import ForegroundDetection
+from model.video.footage import camera_image, zoomed_shift, zoomed_transform
 from model.video.objects import as_detections, find_objects, painted, scores_of, track_score, within
 from model.video.registration import Shift, register
 from model.video.stream import StreamFrame
@@ -32,7 +32,7 @@ class _RecentPlate:
     """The median of the last seconds. It starts again from the frame whenever the camera has left its place."""
 
     def __init__(self, frame: Image) -> None:
-        self._previous = _small(frame)
+        self._previous = camera_image(frame)
         self._zoom = np.divide(frame.shape[:2], self._previous.shape[:2])[::-1]
         self._moved_seconds_ago = np.inf
         self._start(frame)
@@ -50,7 +50,7 @@ class _RecentPlate:
     def update(self, frame: Image, seconds: float) -> tuple[Image, Shift]:
         """Return the plate for the next frame, and how the camera has displaced that frame."""
         previous = self._previous
-        small = self._previous = _small(frame)
+        small = self._previous = camera_image(frame)
         before = self._stabiliser.transform
         transform = self._stabiliser.update(small)
         self._moved_seconds_ago += seconds
@@ -66,7 +66,7 @@ class _RecentPlate:
             self._sampled_at = self._age_seconds
             self._samples.append(warp_affine(frame, relative(view, IDENTITY), self._plate))
             self._plate = temporal_median(self._samples)
-            self._stabiliser.set_reference(_small(self._plate))
+            self._stabiliser.set_reference(camera_image(self._plate))
         shift = (transform - before) @ (small.shape[1] / 2, len(small) / 2, 1)
         is_young = len(self._samples) < _NUM_SAMPLES  # it still shows the objects of its first frames
         plate = frame if is_young else match_exposure(warp_affine(self._plate, view, frame), frame)
@@ -104,9 +104,8 @@ class DetectorStream:
     def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
         """Return the objects in the next RGB frame; see ``Stream.update``."""
         seconds = seconds or 1 / self._frame_rate
-        frame = np.array(
-            resize_fast(image, working_size(image.shape[0], image.shape[1], self._max_pixels))
-        )  # a copy, for the plate
+        size = working_size(image.shape[0], image.shape[1], self._max_pixels)
+        frame = np.array(resize_fast(image, size))  # a copy, for the plate
         if frame.shape[:2] != self._size:
             self._start(frame)
         plate, shift = self._plate.update(frame, seconds)
@@ -140,7 +139,3 @@ class DetectorStream:
             self._scores[number] = total + score, count + 1
             if score and track_score(total + score, count + 1, 1 / seconds) > self._threshold:
                 yield number
-
-
-def _small(frame: Image) -> Image:
-    return ForegroundDetection(max_enlargement=1.0).resize(frame)

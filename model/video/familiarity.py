@@ -18,7 +18,7 @@ from model.masks.resize import resize_area
 from model.masks.shapes import Image
 from model.methods.base import Method
 from model.methods.detector import Detector, thumbnail
-from model.video.cache import segment_at
+from model.video.cache import segment_at, segment_image
 from model.video.chunk import Networks
 from model.video.masks import as_tensor
 
@@ -41,11 +41,8 @@ def is_unfamiliar(images: Sequence[Image], networks: Networks) -> bool:
     model = networks.cue
     if model is None or model._views is None or model._views.is_empty:
         return False
-    assert model.frozen_tokens
     for frame in dict.fromkeys((len(images) // 2, 0, len(images) - 1)):
-        image = images[frame]
-        size = model.frozen_tokens.input_size(*image.shape[:2])
-        found = segment_at(model, as_tensor(image)[None], size, networks.cache)
+        found = segment_image(model, images[frame], networks.cache)
         assert found.features is not None
         if model._views.resemble(found.features.movedim(1, -1)):
             return False
@@ -71,8 +68,6 @@ def view_of(image: Image, head: Method) -> Float[Tensor, "1 rows columns c"]:
     assert found.features is not None
     return found.features.movedim(1, -1)
 
-
-# Decides, as a camera's frames arrive, whether a trained detector may be used on them.
 
 UNKNOWN_SCENE = (
     "the model has not been shown to work on this scene, so the bundled real-time model runs in its place: "

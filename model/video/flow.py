@@ -14,7 +14,7 @@ from typing import Literal
 import cv2
 import numpy as np
 import torch
-from jaxtyping import Float, Int, UInt8
+from jaxtyping import Float, UInt8
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -129,7 +129,7 @@ def batches_with_flow(
         flows.append(by_gap)
         if len(images) >= min(_BATCH_SIZE, _BATCH_PIXELS // (image.shape[0] * image.shape[1])):
             yield FrameBatch(start=start, images=images, flows=flows)
-            start = start + len(images)
+            start += len(images)
             images = []
             flows = []
     if images:
@@ -235,15 +235,6 @@ class ChunkFlow:
         planes = masks.reshape(-1, *size).numpy()
         warped = [cv2.remap(each, *sources, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE) for each in planes]
         return torch.from_numpy(np.array(warped) * visible).view(masks.shape)
-
-    def propagate_ids(self, ids: Int[Tensor, "h w"], start: int, end: int) -> Int[Tensor, "h w"]:
-        """Warp an id map of shape ``size`` from frame ``start`` to frame ``end``, one frame at a time."""
-        direction = 1 if end > start else -1
-        warped = ids.numpy().astype(np.float32)
-        for frame in range(start + direction, end + direction, direction):
-            if (back := self.by_gap[-direction][frame]) is not None:
-                warped = np.asarray(cv2.remap(warped, *_sources(back, ids.shape), cv2.INTER_NEAREST))
-        return torch.from_numpy(warped).to(ids.dtype)
 
     def travel(self) -> float:
         """Return the median length of the flow's mean over time, as a fraction of the frame width per frame."""

@@ -14,14 +14,12 @@ from model.video.camera import CameraEstimation, Transform, displacement_px, reg
 from model.video.plate import RunningPlate
 from model.video.registration import CameraStep, Homography, Shift, register, transformed
 
-# Causal registration: aligns each frame of a shaking camera with its background model.
-
 _CELL_PX = 16
 _STILL_PX = 0.25  # a shift that the network tolerates
 
 
 class Stabiliser:
-    """Estimates the transform from a reference image to each frame.
+    """Causal registration: estimates the transform from a reference image to each frame of a shaking camera.
 
     Attributes:
         reference: the empty scene.
@@ -63,8 +61,6 @@ class Stabiliser:
             self.transform = transform
         return self.transform
 
-
-# Keeps a running plate aligned with its camera, whether that is static, shakes or moves.
 
 _MIN_SUPPORT = 0.4  # with less, what moves may be a near object before a plain wall
 _SLOW_PX = 0.9  # per frame; a slower camera has its plate warped only now and then, which keeps it sharp

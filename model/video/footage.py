@@ -10,7 +10,7 @@ from jaxtyping import Float
 
 from model.masks.resize import resize_fast
 from model.masks.shapes import Image
-from model.methods.detector import working_size
+from model.networks.foreground_network import working_size
 from model.video.background import IDENTITY, evenly_spaced, match_exposure, temporal_median, warp_affine
 from model.video.camera import CameraEstimation, Stretch, Transform, relative
 from model.video.foreground import ForegroundDetection
@@ -27,7 +27,7 @@ class Footage:
 
     Attributes:
         frames: at the working size.
-        camera: its estimate, at the smaller size for which its settings are made.
+        camera: its estimate, at the size of ``camera_image``.
     """
 
     def __init__(self, images: Iterable[Image], frame_rate: float, max_pixels: int) -> None:
@@ -37,7 +37,7 @@ class Footage:
         for image in images:
             frame = resize_fast(image, working_size(image.shape[0], image.shape[1], max_pixels))
             self.frames.append(frame)
-            small.append(ForegroundDetection(max_enlargement=1.0).resize(frame))
+            small.append(camera_image(frame))
         self.size = self.frames[0].shape[:2]
         small_size = small[0].shape[:2]
         self._zoom = np.divide(self.size, small_size)[::-1]
@@ -78,6 +78,11 @@ class Footage:
             aligned = [warp_affine(self.frames[frame], relative(views[frame], IDENTITY)) for frame in samples]
             self._views |= {frame: (len(self._plates), views[frame]) for frame in block.tolist()}
             self._plates.append(temporal_median(aligned))
+
+
+def camera_image(frame: Image) -> Image:
+    """Return a frame at the size for which the settings of the camera's estimate are made."""
+    return ForegroundDetection(max_enlargement=1.0).resize(frame)
 
 
 def zoomed_transform(transform: Transform, zoom: Float[np.ndarray, " 2"]) -> Transform:

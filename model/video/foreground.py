@@ -18,6 +18,7 @@ from model.networks.foreground_network import (
     SIZE_MULTIPLE,
     DetectorNetwork,
     ForegroundNetwork,
+    working_size,
 )
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, relative
@@ -67,9 +68,7 @@ class ForegroundDetection:
 
     def working_size(self, height: int, width: int) -> tuple[int, int]:
         """Return the rows and columns at which the network sees a frame."""
-        scale = min(self.max_enlargement, (self.max_pixels / (height * width)) ** 0.5)
-        rows, columns = (max(2, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in (height, width))
-        return rows, columns
+        return working_size(height, width, self.max_pixels, self.max_enlargement)
 
     def resize(self, image: Image) -> Image:
         """Return a frame at the working size."""

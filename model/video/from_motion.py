@@ -6,6 +6,7 @@ import logging
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import numpy as np
 import torch
@@ -16,27 +17,25 @@ from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
 from model.masks.soft import roi_slices
 from model.video.background import difference, evenly_spaced
-from model.video.camera import CameraEstimation
+from model.video.cache import cached, fingerprint
+from model.video.camera import CameraEstimation, CameraMotion
 from model.video.chunk import Chunk, ChunkResult, Networks, Observer, Pipeline
-from model.video.cues.background_subtraction import BackgroundSubtraction
-from model.video.cues.motion import MotionSegmentation
+from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
+from model.video.cues.motion import MotionSegmentation, MovingPixels
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
+from model.video.flow import ChunkFlow, flow_fails
 from model.video.registration import register, travels
-from model.video.scene import Facts, Measurement, Scene
-from model.video.spool import ProbabilitySpool
-from model.video.steps.base import Plan, run_steps
-from model.video.steps.ids import track
+from model.video.spool import FrameSpool, ProbabilitySpool
+from model.video.steps.base import Estimate, Facts, Plan, Scene, run_steps
+from model.video.tracking.appearance import with_appearance, with_parts_joined
 from model.video.tracking.multi_object import MultiObjectTracking
 
 logger = logging.getLogger(__name__)
 
-# Finds the picture of a moving camera inside a still graphic, as in a broadcast or a stream.
-#
-# The graphic would make the camera count as static, and the whole moving scene as foreground. So the picture is
-# segmented alone, and its masks are pasted into the frame.
-
 Inset = Float[Tensor, " 4"]
-"""Left, top, right and bottom, as fractions of the frame."""
+"""The picture of a moving camera inside a still graphic: left, top, right and bottom, as fractions of the frame."""
+
+_MIN_SAMPLED_FRAMES = 32  # with fewer, 24 samples save too little
 
 _NOISE_LEVELS = 3  # by which compression changes a graphic on average
 _MIN_AREA = 0.1  # of the frame
@@ -46,7 +45,11 @@ _MAX_SHIFT = 0.03  # of the frame, between the halves of a chunk; a rectangle th
 
 
 def find_inset(chunk: Chunk) -> Inset | None:
-    """Return the rectangle that changes in an otherwise still frame, if a moving camera has filmed it."""
+    """Return the rectangle that changes in an otherwise still frame, if a moving camera has filmed it.
+
+    The graphic of a broadcast or a stream would make the camera count as static, and the whole moving scene as
+    foreground. So the picture is segmented alone, and its masks are pasted into the frame.
+    """
     if chunk.is_burst or len(chunk.camera.stretches) > 1 or not chunk.camera.is_static:
         return None
     (stretch,) = chunk.camera.stretches
@@ -101,9 +104,6 @@ def pasted(result: ChunkResult, inset: Inset) -> ChunkResult:
     return replace(result, segments=masks, tracks=replace(result.tracks, ids=ids))
 
 
-# The frame of the pipelines that start from the motion network: measure, plan, run the steps, track.
-
-
 @dataclass(frozen=True, kw_only=True)
 class FromMotion(Pipeline):
     """Measures a chunk, runs the steps that a subclass plans for it, and tracks the objects."""
@@ -128,20 +128,12 @@ class FromMotion(Pipeline):
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
         """Measure the chunk, plan its steps, run them, and track the objects."""
-        measurement = Measurement(
-            camera=self.camera,
-            flow=self.flow,
-            motion=self.motion,
-            subtraction=self.change,
-            subtracts_background=self.subtracts_background,
-            networks=networks,
-        )
-        chunk = measurement.store(images, frame_rate)
+        chunk = self._store(images, frame_rate, networks)
         if (inset := find_inset(chunk)) is not None:
-            chunk = measurement.store((cropped(image, inset) for image in chunk.images), frame_rate)
+            chunk = self._store((cropped(image, inset) for image in chunk.images), frame_rate, networks)
         if unfamiliar := is_unfamiliar(chunk.images, networks):
             networks = replace(networks, cue=None)
-        for scene in self._scenes(measurement, chunk, observer):
+        for scene in self._scenes(chunk, networks, observer):
             facts = replace(scene.facts, is_unfamiliar=unfamiliar, has_memory=bool(networks.references))
             plan = self._plan(facts)
             logger.debug("%s: %s", facts, ", ".join(step.name for step in plan))
@@ -150,7 +142,7 @@ class FromMotion(Pipeline):
                 break
         if plan != self._plan(replace(facts, has_memory=True)):
             estimate = replace(estimate, needs_memory=bool)
-        result = track(self.static_tracking, estimate, scene, networks)
+        result = _tracked(self.static_tracking, estimate, scene, networks)
         if unfamiliar:
             result = replace(result, flagged_frames={**result.flagged_frames, UNFAMILIAR: len(chunk)})
         observer.on_progress(1.0)
@@ -165,8 +157,99 @@ class FromMotion(Pipeline):
         """The duration from which the plan sees only samples of a static camera's chunk."""
         return math.inf
 
-    def _scenes(self, measurement: Measurement, chunk: Chunk, observer: Observer) -> Iterator[Scene]:
-        """Yield the samples of a long static chunk, and then, if the caller goes on, the whole chunk."""
-        if measurement.can_sample(chunk, self._sampled_from_seconds):
-            yield measurement.of_samples(chunk, observer)
-        yield measurement.of_all_frames(chunk, observer)
+    def _store(self, images: Iterable[Image], frame_rate: float, networks: Networks) -> Chunk:
+        """Store the frames, and estimate the camera's motion. The result has no optical flow yet."""
+        large = FrameSpool(as_jpeg=True)
+        small = FrameSpool(as_jpeg=False)
+        hashes = []
+        for image in images:
+            large.append(image)
+            small.append(self.change.detection.resize(image))
+            if networks.cache:
+                hashes.append(fingerprint(image))
+        camera = self.camera.estimate(small, frame_rate) if self.camera else CameraMotion.moving(small)
+        key = fingerprint((hashes, frame_rate, self._inputs(networks))) if hashes else ""
+        return Chunk(images=large, frame_rate=frame_rate, camera=camera, flow=ChunkFlow(), key=key)
+
+    def _inputs(self, networks: Networks) -> tuple[object, ...]:
+        """Return all that decides a scene besides its frames."""
+        estimator = networks.flow_estimator
+        flow = (self.flow, estimator.name, estimator.weights_sha256) if estimator else self.flow
+        motion = (self.motion, networks.segmenter)
+        return self.camera, flow, motion, self.change, networks.foreground, networks.device.type
+
+    def _scenes(self, chunk: Chunk, networks: Networks, observer: Observer) -> Iterator[Scene]:
+        """Yield the samples of one long static stretch of video, and then, if the caller goes on, the whole chunk."""
+        is_long = len(chunk) >= max(self._sampled_from_seconds * chunk.frame_rate, _MIN_SAMPLED_FRAMES)
+        has_one_plate = len(chunk.camera.stretches) == 1 and self._has_plate(chunk, networks)
+        if is_long and has_one_plate and not flow_fails(chunk.images, networks.flow_estimator, self.flow):
+            yield self._measure_samples(chunk, networks, observer)
+        yield self._measure(chunk, networks, observer)
+
+    def _measure(self, chunk: Chunk, networks: Networks, observer: Observer) -> Scene:
+        """Compute the optical flow, the motion masks and a first background subtraction of every frame."""
+
+        def segment_motion() -> tuple[ChunkFlow, Tensor, bool]:
+            flow, found = self.motion.segment(
+                chunk.images, chunk.frame_rate, chunk.camera, self.flow, networks, observer
+            )
+            return flow, found.masks, found.is_strong
+
+        flow, masks, is_strong = cached(networks.cache, (chunk.key, "motion"), segment_motion)
+        motion = MovingPixels(masks=masks, is_strong=is_strong)
+        chunk = replace(chunk, flow=flow)
+        first = None
+        if networks.foreground and self._has_plate(chunk, networks):
+            run = partial(self.change.find, chunk, networks.foreground)
+            first = cached_masks(networks.cache, chunk, ("first subtraction",), run)
+        moves = any(not each.is_static and len(each.frames) > 1 for each in chunk.camera.stretches)
+        can_follow = moves and self.subtracts_background and networks.following is not None
+        return Scene(chunk=chunk, whole=chunk, motion=motion, first_subtraction=first, can_follow=can_follow)
+
+    def _measure_samples(self, chunk: Chunk, networks: Networks, observer: Observer) -> Scene:
+        """Measure a time lapse of the frames of which the plate is made."""
+        indices = evenly_spaced(len(chunk))
+        samples = replace(
+            chunk,
+            images=[chunk.images[index] for index in indices],
+            frame_rate=chunk.frame_rate / (indices[-1] / (len(indices) - 1)),
+            camera=chunk.camera.at(indices),
+            key=f"samples of {chunk.key}",
+        )
+        on_samples = Observer(on_frames=lambda count: observer.on_frames(indices[count - 1] + 1))
+        sparse = replace(self, flow=replace(self.flow, static_max_frame_rate=None))  # the motion only seeds the prior
+        return replace(sparse._measure(samples, networks, on_samples), whole=chunk)
+
+    def _has_plate(self, chunk: Chunk, networks: Networks) -> bool:
+        is_possible = self.subtracts_background and networks.foreground is not None
+        return is_possible and chunk.camera.is_static and len(chunk) > 2
+
+
+def _tracked(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, networks: Networks) -> ChunkResult:
+    """Assign the ids. The coarse masks tell the objects of background subtraction from its scenery."""
+    chunk = scene.whole
+    found = estimate.found
+    sharp = found.sharp_frames
+    detector = networks.instances if sharp else networks.close_ups or networks.instances
+    tracks = tracking.track(found.masks, found.camera, chunk.frame_rate, detector, cells_at=found.cells_at)
+    if sharp:
+        interval = (len(chunk) - 1) / (len(scene.chunk) - 1)  # between the measured frames
+        known = [estimate.coarse[round(t / interval)] if t in sharp else torch.ones(1, 1) for t in range(len(chunk))]
+        tracks = tracking.without_scenery(
+            tracks, known, chunk.frame_rate, estimate.changes, drops_unsure=bool(found.cells) and not chunk.is_stills
+        )
+        if keyframes := estimate.keyframes:
+            keyframes = replace(keyframes, indices=[round(index * interval) for index in keyframes.indices])
+            tracks = with_parts_joined(tracks, keyframes, networks.instance_embedding)
+    else:
+        tracks = with_appearance(replace(tracks, is_exact=False), estimate.keyframes, networks.instance_embedding)
+    return ChunkResult(
+        segments=found.masks,
+        tracks=replace(tracks, zoom=found.camera.num_pixels / chunk.camera.num_pixels),
+        sharp_frames=sharp,
+        has_static_camera=bool(sharp),
+        is_stills=chunk.is_stills,
+        warning=None if sharp else estimate.warning,
+        references=estimate.references,
+        needs_memory=estimate.needs_memory,
+    )

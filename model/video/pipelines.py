@@ -1,6 +1,6 @@
 """The algorithms that turn the frames of a chunk into masks and tracks. ``Default`` is the one of ``gwm segment``.
 
-A pipeline is its settings and a plan: a pure function from the facts of a chunk to a flat list of steps (``_steps/``).
+A pipeline is its settings and a plan: a pure function from the facts of a chunk to a flat list of steps (``steps/``).
 ``FromMotion`` measures the chunk, runs the steps and tracks the objects. ``VideoPredictor`` then links the tracks of
 consecutive chunks, and refines the masks at full resolution.
 """
@@ -25,25 +25,22 @@ from model.video.cues.proposals import Proposals
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
 from model.video.cues.steady import SteadyRegions
-from model.video.cues.trained import TrainedCue
+from model.video.cues.trained import Photo, TrainedCue, learned_objects, main_object
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
 from model.video.from_motion import FromMotion
-from model.video.photo import Photo, learned_objects, main_object
-from model.video.scene import Facts
 from model.video.spool import ProbabilitySpool
 from model.video.steps.appearance import ApplyModel, CompleteByAppearance, CompleteByColour, model_of
-from model.video.steps.base import Plan, Step
-from model.video.steps.pauses import FillPauses
-from model.video.steps.plate import AddSmallObjects, SubtractPlate, SubtractSampledPlate
+from model.video.steps.base import Facts, Plan, Step
+from model.video.steps.plate import AddSmallObjects, AddSteadyRegions, SubtractPlate, SubtractSampledPlate
 from model.video.steps.proposals import AddProposedObjects
 from model.video.steps.seeds import (
+    FillPauses,
     KeepChangedSeeds,
     KeepConfirmedSeeds,
     SeedFromMotion,
     SeedFromObjectness,
     SeedFromPlate,
 )
-from model.video.steps.steady import AddSteadyRegions
 
 _MOVING_PART = 0.04  # of an object; where no other cue finds anything, it is enough that an animal turns its head
 _PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track

@@ -18,8 +18,6 @@ from model.masks.shapes import Image
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, SIZE_MULTIPLE
 from model.video.registration import CameraStep, warp_plane
 
-# Estimates changes of light that cover only a part of the view, such as a cloud's shadow or a lamp.
-
 GRID = (..., slice(3, None, 8), slice(3, None, 8))
 """The pixels from which light and contrast are estimated."""
 
@@ -35,7 +33,8 @@ def local_light(
 ) -> Float[np.ndarray, "h w"] | None:
     """Return the smooth part of a change in log brightness on ``GRID``, by a median filter; None if it has none.
 
-    ``change`` has a median of 0. Objects are replaced by a chequerboard of extreme values, which a median ignores.
+    A cloud's shadow or a lamp causes such a part. ``change`` has a median of 0. Objects are replaced by a chequerboard
+    of extreme values, which a median ignores.
     """
     if (is_background & (np.abs(change) > _MIN_CHANGE)).mean() < _MIN_FRACTION:
         return None
@@ -64,8 +63,6 @@ def in_one_light(
         relit[index] = np.rint((frames[index] + _BLACK) * gain[..., None] - _BLACK).clip(0, 255)
     return relit
 
-
-# A causal background model in constant memory, and the input that ``ForegroundNetwork`` gets from it.
 
 Slices = tuple[slice, slice]
 """Rows and columns of a frame."""

@@ -29,13 +29,13 @@ from model.video.refinement import refine_all
 from model.video.spool import FrameSpool
 from model.video.tracking.identities import RemovedTracks
 
-# The track filter judges the coarse masks. This finds the specks that refinement leaves of objects that passed it.
-
 _MAX_KEPT_FRACTION = 0.1  # of an object's coarse area; with less, refinement has rejected the object
 
 
 def find_remnants(refined: Ids, coarse: Ids, min_area_fraction: float) -> Mask | None:
     """Return the pixels of the objects that refinement has all but erased in a frame; None if there are none.
+
+    The track filter judges the coarse masks, so it does not see these specks.
 
     Args:
         refined: The id map after refinement.
@@ -51,8 +51,6 @@ def find_remnants(refined: Ids, coarse: Ids, min_area_fraction: float) -> Mask |
     ]
     return np.isin(refined, remnants) if remnants else None
 
-
-# The video predictor: runs a pipeline on each chunk, then turns its result into full-resolution masks.
 
 FRAME_RATE = 24.0
 """Frames per second that are assumed for footage that states none."""
@@ -161,7 +159,7 @@ class VideoPredictor:
             InputError: if there is no frame.
         """
         config = self.config
-        sam2 = self.config.sam2
+        sam2 = config.sam2
         stored = FrameSpool(as_jpeg=True)
 
         def images() -> Iterator[Image]:

@@ -1,4 +1,4 @@
-"""The pipeline of a model that segments single images."""
+"""The pipeline of a model that segments single images, with the label-free selection of its foreground segments."""
 
 from __future__ import annotations
 
@@ -28,8 +28,6 @@ from model.video.spool import FrameSpool, ProbabilitySpool
 from model.video.tracking.multi_object import MultiObjectTracking
 
 logger = logging.getLogger(__name__)
-
-# Segmentation of each frame by a trained method, and the label-free selection of the foreground segments.
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -113,9 +111,6 @@ def saliency_by_frame(flows: Sequence[FlowByGap], size: tuple[int, int]) -> dict
     for (index, _), saliency in zip(finite, motion_saliency(small), strict=True):
         by_frame.setdefault(index, []).append(saliency)
     return {index: torch.stack(maps).mean(0) for index, maps in by_frame.items()}
-
-
-# The pipeline of a model that segments single images.
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -29,8 +29,6 @@ from model.video.foreground import ForegroundDetection, ForegroundDetector
 from model.video.plate import in_one_light
 from model.video.spool import FrameSpool, ProbabilitySpool, packed_cells
 
-# The output of a pass of the foreground network over many frames, and the mean of several passes.
-
 
 class Found(NamedTuple):
     """The foreground of one frame."""
@@ -81,9 +79,6 @@ def mean_of(passes: Sequence[Found]) -> Found:
     return Found(masks.mean(0), (weights * cells).sum(0) / weights.sum(0))
 
 
-# Background subtraction before a featureless background, whose plate is known even where it was never seen.
-
-
 def with_plain_plate(background: Background) -> Background:
     """Return the model of a featureless background, whose usual colour replaces what objects have always hidden."""
     plate, spread, support = (each.copy() for each in (background.plate, background.spread, background.support))
@@ -98,8 +93,6 @@ def unlike_plain_plate(image: Image) -> Bool[np.ndarray, "h w"]:
     """Return the pixels that do not have the colour of the image's featureless background."""
     return np.asarray(np.abs(image - np.median(image[::4, ::4], (0, 1))).max(2) > EVEN_LEVELS)
 
-
-# Background subtraction: the network of the real-time model, with what only a whole clip allows.
 
 _STILL_SECONDS = 0.5  # the time that is assumed between stills
 _WARP_BLUR = 1.4  # objects must be so much larger to stand out against a plate that is warped in every frame
@@ -162,7 +155,7 @@ class BackgroundSubtraction:
         return ChunkMasks(camera=camera, masks=masks)
 
     def _masks(self, images: Sequence[Image], seconds: float, network: ForegroundNetwork) -> Iterator[Tensor]:
-        detector = self._detector(network)
+        detector = ForegroundDetector(network, self.detection, CameraEstimation())
         return (torch.from_numpy(detector.update(image, seconds).probability) for image in images)
 
     def follow(self, chunk: Chunk, known: ChunkMasks, network: ForegroundNetwork, done: OnProgress) -> ChunkMasks:
@@ -246,7 +239,7 @@ class BackgroundSubtraction:
             return None
 
         def start(image: Image) -> ForegroundDetector:
-            detector = self._detector(network)
+            detector = ForegroundDetector(network, self.detection, CameraEstimation())
             detector.start_from(background, zip(samples, objects, strict=True), image)
             return detector
 
@@ -280,9 +273,6 @@ class BackgroundSubtraction:
         passes = list(in_parallel(Pass, map(run, orders)))
         for index in positions:
             yield mean_of([each.at(order, index) for each, order in zip(passes, orders, strict=True)])
-
-    def _detector(self, network: ForegroundNetwork) -> ForegroundDetector:
-        return ForegroundDetector(network, self.detection, CameraEstimation())
 
 
 def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tuple[Tensor, Tensor]:
@@ -350,7 +340,7 @@ def _typical_size_px(masks: ProbabilitySpool) -> float:
 
 def _resized(camera: CameraMotion, images: Sequence[Image], size: tuple[int, int]) -> CameraMotion:
     frames = FrameSpool(as_jpeg=False)
-    scale = np.divide(size, camera.stretches[0].images[0].shape[:2])[::-1]
+    scale = np.divide(size, camera.size)[::-1]
     for image in images:
         frames.append(resize_fast(image, size))
     factors = scale[:, None] / np.append(scale, 1)

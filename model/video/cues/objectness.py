@@ -21,16 +21,13 @@ from model.networks.dino_segmenter import PATCH_PX
 from model.video.batching import batch_size, batches, on_device
 from model.video.cache import segment_with_both
 from model.video.chunk import Chunk, Networks, OnProgress, frames_in
-from model.video.keyframes import Keyframes, mean_of_heads
+from model.video.keyframes import Keyframes, RoiSelection, mean_of_heads
 from model.video.masks import Cue, logit_mean
-from model.video.roi import RoiSelection
-
-# Feature diffusion: a random walk on the graph of DINOv2 patches makes a mask uniform within each object.
 
 
 @dataclass(frozen=True, kw_only=True)
 class FeatureDiffusion:
-    """Replaces each patch's probability by the mean over the patches that look like it.
+    """A random walk that replaces each patch's probability by the mean over the patches that look like it.
 
     Reflections, smoke and shadows resemble the water, air and ground around them, so the background dilutes them. The
     patches of an object resemble only each other.
@@ -70,8 +67,6 @@ class FeatureDiffusion:
         logits = torch.logit(results, 1e-4) - math.log(threshold / (1 - threshold))
         return torch.sigmoid(self.gain * logits).view_as(masks)
 
-
-# Objectness prior: a small head on frozen DINOv2 features scores how likely each patch shows a movable object.
 
 _PATCH_PX = 14
 _MAX_OBJECTNESS = 0.93  # so that the absence of motion outvotes it, as on a parked car

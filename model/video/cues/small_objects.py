@@ -24,10 +24,6 @@ from model.video.cues.objectness import crop_objectness
 from model.video.registration import CameraStep, Grey, Homography, Points, grid_corners, transformed
 from model.video.tracking.identities import ChunkTracks
 
-# Tells objects that move from near, stationary ones, which a travelling camera also sees slide over the background.
-#
-# A stationary point stays on its epipolar line, and moves like the scenery that it stands on or is attached to.
-
 _NUM_SCENE_POINTS = 300
 _NUM_OBJECT_POINTS = 16
 _NUM_NEIGHBOURS = 16
@@ -41,8 +37,9 @@ def independence(
 ) -> dict[int, float]:
     """Return how far some objects of the first image move until the last, in multiples of what parallax explains.
 
-    This is the geometric mean of two distances, each relative to its usual value in the scene: from the epipolar line,
-    and from the motion of the neighbouring scenery. An object whose corners cannot be tracked is left out.
+    A travelling camera also sees near, stationary objects slide over the background. But they stay on their epipolar
+    line, and move like the scenery that they stand on. The result is the geometric mean of both distances, each
+    relative to its usual value in the scene. An object whose corners cannot be tracked is left out.
 
     Args:
         images: consecutive frames.
@@ -113,8 +110,6 @@ def _tracked(before: Grey, after: Grey, points: Points, guess: Homography) -> tu
     )
     return moved, is_found[:, 0] > 0
 
-
-# Verifies what background subtraction finds before a moving camera, track by track.
 
 _WINDOW_SECONDS = 0.25  # over which parallax is tested; a track needs two such windows
 _CROP_TIMES = (0.25, 0.5, 0.75)  # in fractions of a track

@@ -1,10 +1,13 @@
-"""A trained model as a cue: it segments a crop around the pipeline's masks, and both are averaged in logit space."""
+"""Applies a model of the default training to crops around objects: as a cue of the pipeline, or alone on a photo."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import NamedTuple
 
+import cv2
+import numpy as np
 import torch
 from jaxtyping import Float
 from torch import Tensor
@@ -13,16 +16,18 @@ from model.images import similar_size
 from model.masks.shapes import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask, paste_masks, resize_mask, roi_slices
 from model.methods.base import Method
+from model.types import Segmentation
 from model.video.batching import on_device
-from model.video.cache import MeasurementCache, segment_at
+from model.video.cache import MeasurementCache, segment_image
 from model.video.chunk import Chunk, frames_in
 from model.video.cues.fusion import propagate_keyframes
-from model.video.keyframes import Keyframes
+from model.video.keyframes import Keyframes, RoiSelection
 from model.video.masks import as_tensor
-from model.video.roi import RoiSelection
 from model.video.spool import ProbabilitySpool
 
 _SIZE = (128, 224)  # of the model's masks in a frame of 16:9
+_PHOTO_SIZE = (192, 256)  # of the mask of a photo in 4:3
+_MAX_CROP_AREA = 0.6  # of the photo; a second pass on a larger crop would show nothing new
 
 # so that a confident model can overrule the pipeline
 _MODEL_CLAMP = 0.002
@@ -38,15 +43,9 @@ def rois_around(masks: Iterable[Float[Tensor, "h w"]], frame_rate: float) -> Flo
 def segment_roi(
     model: Method, image: Image, roi: Float[Tensor, " 4"], cache: MeasurementCache | None = None
 ) -> Float[Tensor, "h w"]:
-    """Return the model's foreground probability of a whole frame, which is 0 outside the ROI.
-
-    A ``cache`` is for models of the default training, which spend their patches at the ROI's aspect ratio.
-    """
-    crop = as_tensor(image[roi_slices(image.shape, roi)])[None]
-    if cache and (tokens := model.frozen_tokens):
-        found = segment_at(model, crop, tokens.input_size(crop.shape[2], crop.shape[3]), cache)
-    else:
-        found = model.segment(crop)
+    """Return the model's foreground probability of a whole frame, which is 0 outside the ROI."""
+    crop = image[roi_slices(image.shape, roi)]
+    found = segment_image(model, crop, cache) if cache and model.frozen_tokens else model.segment(as_tensor(crop)[None])
     segments = found.probabilities.cpu()
     return paste_masks(segments[:, list(model.foreground)].sum(1), roi[None], _mask_size(image.shape))[0]
 
@@ -120,3 +119,50 @@ def _ramp(value: Float[Tensor, ""], low: float, high: float) -> Float[Tensor, ""
 
 def _mask_size(shape: tuple[int, ...]) -> tuple[int, int]:
     return similar_size(shape[0], shape[1], _SIZE)
+
+
+class Photo(NamedTuple):
+    """The foreground of a single image, and the features of its last pass, which tell its objects apart."""
+
+    mask: Float[Tensor, "h w"]
+    keyframes: Keyframes | None = None
+    warnings: tuple[str, ...] = ()
+
+
+def main_object(head: Method, image: Image, cache: MeasurementCache | None) -> Photo:
+    """Return the main object of a photo by the bundled head. A small one is segmented again in a crop around it."""
+
+    def segment(roi: Float[Tensor, " 4"]) -> Photo:
+        found = segment_image(head, image[roi_slices(image.shape, roi)], cache, allows_bfloat16=True)
+        objects = found.probabilities[0, -2:].sum(0).cpu()  # those that cannot move, and those that can
+        size = similar_size(image.shape[0], image.shape[1], _PHOTO_SIZE)
+        return _photo(paste_masks(_surest_regions(objects)[None], roi[None], size)[0], roi, found)
+
+    whole = segment(WHOLE_FRAME)
+    roi = rois_around([whole.mask], 1.0)[0]
+    return whole if (roi[2:] - roi[:2]).prod() > _MAX_CROP_AREA else segment(roi)
+
+
+def learned_objects(model: Method, image: Image, cache: MeasurementCache) -> Photo:
+    """Return the objects that a user's model knows, which may be none. A first pass finds the ROI for a second one."""
+    roi = rois_around([segment_roi(model, image, WHOLE_FRAME, cache)], 1.0)[0]
+    mask = segment_roi(model, image, roi, cache)
+    if not model.frozen_tokens:
+        return Photo(mask)
+    return _photo(mask, roi, segment_image(model, image[roi_slices(image.shape, roi)], cache))
+
+
+def _photo(mask: Float[Tensor, "h w"], roi: Float[Tensor, " 4"], found: Segmentation) -> Photo:
+    assert found.features is not None
+    objectness = crop_mask(mask, roi, found.features.shape[2:])[None]
+    size = (mask.shape[0], mask.shape[1])
+    keyframes = Keyframes(indices=[0], rois=roi[None], features=found.features, objectness=objectness, size=size)
+    return Photo(mask, keyframes)
+
+
+def _surest_regions(soft: Float[Tensor, "h w"]) -> Float[Tensor, "h w"]:
+    """Remove the regions whose highest logit is less than half that of the best one."""
+    count, labels = cv2.connectedComponents((soft > 0.5).numpy().view(np.uint8))
+    peaks = np.zeros(count)
+    np.maximum.at(peaks, labels, soft.logit(1e-7).numpy())
+    return soft * torch.from_numpy((labels == 0) | (2 * peaks >= peaks.max())[labels])

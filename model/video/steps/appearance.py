@@ -1,4 +1,4 @@
-"""The steps that turn seeds into whole objects by their appearance."""
+"""The steps that turn seeds into whole objects by their appearance, and that apply a trained model."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from model.video.chunk import Chunk, Networks
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.cues.seeds import Seeds
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.trained import TrainedCue
 from model.video.keyframes import Keyframes
+from model.video.masks import Cue, mask_area, motion_reliability
 from model.video.refinement import Refinement
 from model.video.spool import ProbabilitySpool
 from model.video.steps.base import Context, Estimate, Step
@@ -46,24 +46,26 @@ class CompleteByAppearance(Step):
             return estimate
         chunk = context.scene.chunk
         networks = context.networks
-        seeds = Seeds(masks=estimate.coarse, probability=estimate.seed_probability)
-        keyframes = self.prior.around(chunk, seeds.masks, networks, context.on_progress)
+        keyframes = self.prior.around(chunk, estimate.coarse, networks, context.on_progress)
         if self.uses_both_heads:
             keyframes = keyframes.with_both_heads()
         read = replace(keyframes, trained=None)  # so that models share the result unless ``uses_both_heads``
-        inputs = (chunk.key, self, seeds, read, networks.refiner)
-        fused = cached(networks.cache, inputs, lambda: self._fuse(chunk, seeds, read, networks))
+        inputs = (chunk.key, self, estimate.coarse, estimate.seed_probability, read, networks.refiner)
+        fused = cached(networks.cache, inputs, lambda: self._fuse(chunk, estimate, read, networks))
         warning = estimate.warning or keyframes.warning
-        estimate = replace(estimate, coarse=fused, corrected=None, seed_probability=None)
-        return replace(estimate, keyframes=keyframes, warning=warning)
+        return replace(
+            estimate, coarse=fused, corrected=None, seed_probability=None, keyframes=keyframes, warning=warning
+        )
 
-    def _fuse(self, chunk: Chunk, seeds: Seeds, keyframes: Keyframes, networks: Networks) -> Float[Tensor, "t h w"]:
-        objectness = self.prior.cue(keyframes, seeds.cue, is_diffused=self.is_diffused)
+    def _fuse(self, chunk: Chunk, seeds: Estimate, keyframes: Keyframes, networks: Networks) -> Float[Tensor, "t h w"]:
+        motion = Cue(seeds.coarse, motion_reliability(mask_area(seeds.coarse)))
+        objectness = self.prior.cue(keyframes, motion, is_diffused=self.is_diffused)
         cues = [objectness]
         if training := self.self_training:
-            cues += training.cues(chunk, keyframes, objectness, seeds.cue, self.prior, self.refinement, networks)
+            cues += training.cues(chunk, keyframes, objectness, motion, self.prior, self.refinement, networks)
         return_free_memory()
-        return self.fusion.fuse(seeds.evidence, cues, keyframes.indices, chunk.flow)
+        evidence = motion if seeds.seed_probability is None else Cue(seeds.seed_probability, motion.weight)
+        return self.fusion.fuse(evidence, cues, keyframes.indices, chunk.flow)
 
 
 @dataclass(frozen=True)
@@ -80,9 +82,6 @@ class CompleteByColour(Step):
         images = context.scene.chunk.images
         completed = self.training.complete(images, estimate.coarse, context.networks.device, context.on_progress)
         return replace(estimate, coarse=completed)
-
-
-# The step that fuses the masks with those of a model of the default training.
 
 
 @dataclass(frozen=True)

@@ -21,9 +21,8 @@ from model.video.cache import segment_at
 from model.video.change import Change, changes
 from model.video.chunk import Chunk, ChunkMasks, Networks, Reference
 from model.video.cues.fusion import agreed_between, propagated
-from model.video.cues.layers import moving_layers
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.cues.proposals import Proposal, Proposals, added_to, spread, weak_motion
+from model.video.cues.proposals import Proposal, Proposals, added_to, moving_layers, spread, weak_motion
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
 from model.video.masks import as_tensor
 from model.video.spool import ProbabilitySpool
@@ -48,17 +47,18 @@ class AddProposedObjects(Step):
 
     def __call__(self, estimate: Estimate, context: Context) -> Estimate:
         scene = context.scene
+        memory = context.networks.references
         if scene.is_sampled and not estimate.corrected:  # a close-up, which is measured again
             return estimate
         indices = self.proposals.keyframes(scene.whole)
         found = estimate.found
         seen, changed = zip(*self._proposals(indices, found, context), strict=True)
         evidence = dict(zip(indices, changed, strict=True))
-        verified = [self.proposals._verified(each, seen) for each in seen]
+        verified = [self.proposals.verified(each, seen) for each in seen]
         samples = spread(list(zip(seen, verified, strict=True)), _NUM_REMEMBERED)
         needs_memory = partial(_finds_more, self.proposals, [each for each in samples if each[0].regions.any()])
-        if needs_memory(context.memory):
-            verified = [self.proposals._verified(each, seen, context.memory) for each in seen]
+        if needs_memory(memory):
+            verified = [self.proposals.verified(each, seen, memory) for each in seen]
         references = [each.with_moving(mask).patches for each, mask in zip(seen, verified, strict=True)]
         references = spread([each for each in references if each.is_moving.any()], _NUM_REMEMBERED)
         estimate = replace(
@@ -67,7 +67,7 @@ class AddProposedObjects(Step):
         if sum(each.any() for each in verified) < 2:  # one sighting is no track
             return estimate
         flow = _flow_of(scene.whole, context.networks) if scene.is_sampled else scene.chunk.flow
-        if not any(each.patches.is_moving.any() for each in seen) and not needs_memory(context.memory):
+        if not any(each.patches.is_moving.any() for each in seen) and not needs_memory(memory):
             estimate = replace(estimate, warning=_WEAK)
         is_replaced = [each.is_close_up and mask.any() for each, mask in zip(seen, verified, strict=True)]
         replaced = np.interp(range(len(flow)), indices, is_replaced) > 0
@@ -116,7 +116,7 @@ class AddProposedObjects(Step):
 
 def _finds_more(proposals: Proposals, samples: Sequence[tuple[Proposal, Mask]], earlier: Sequence[Reference]) -> bool:
     """Return whether the memory of the shot verifies a region that its own chunk does not."""
-    return bool(earlier) and any((proposals._verified(own, (), earlier) & ~kept).any() for own, kept in samples)
+    return bool(earlier) and any((proposals.verified(own, (), earlier) & ~kept).any() for own, kept in samples)
 
 
 def _in_all_frames(

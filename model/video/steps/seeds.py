@@ -2,12 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+import cv2
+import numpy as np
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from model.masks.resize import resize_area
+from model.masks.shapes import Image
+from model.video.background import VISIBLE_CHANGE, difference, match_exposure
 from model.video.cues.background_subtraction import confirmed_motion
+from model.video.cues.fusion import propagate_keyframes
 from model.video.cues.objectness import ObjectnessPrior
-from model.video.cues.seeds import Seeds, agreeing, changed_objects, stationary_objects
+from model.video.cues.pause_filling import PauseFilling
+from model.video.masks import otsu_threshold, recentre
 from model.video.steps.base import Context, Estimate, Step
+
+_MIN_CHANGED_FRACTION = 0.25  # of an object's pixels; somebody who passes a parked car covers less of it
 
 
 @dataclass(frozen=True)
@@ -20,23 +34,32 @@ class SeedFromMotion(Step):
 
 @dataclass(frozen=True)
 class SeedFromPlate(Step):
-    """Takes the first background subtraction, and the motion that touches its masks."""
+    """Takes the first background subtraction, and the motion that touches its masks.
+
+    Where only one of them sees an object, appearance decides.
+    """
 
     def __call__(self, estimate: Estimate, context: Context) -> Estimate:
         scene = context.scene
         assert scene.first_subtraction
-        return _with_seeds(estimate, agreeing(*confirmed_motion(scene.motion.masks, scene.first_subtraction)))
+        motion, change = confirmed_motion(scene.motion.masks, scene.first_subtraction)
+        union = torch.maximum(motion, change)
+        return replace(estimate, coarse=union * bool((union > 0.5).any()), seed_probability=(motion + change) / 2)
 
 
 @dataclass(frozen=True)
 class SeedFromObjectness(Step):
-    """Takes every object, whether it moves or not."""
+    """Takes every object, whether it moves or not: the objectness of whole keyframes, cut at Otsu's threshold."""
 
     prior: ObjectnessPrior
 
     def __call__(self, estimate: Estimate, context: Context) -> Estimate:
-        scene = context.scene
-        return _with_seeds(estimate, stationary_objects(scene.chunk, scene.motion.size, self.prior, context.networks))
+        chunk = context.scene.chunk
+        indices = self.prior.keyframes(chunk)
+        keyframes = self.prior.whole_frames(chunk, indices, context.scene.motion.size, context.networks)
+        objectness = keyframes.to_masks(keyframes.objectness)
+        threshold = min(max(otsu_threshold(objectness), self.prior.min_stationary_threshold), 0.5)
+        return replace(estimate, coarse=propagate_keyframes(recentre(objectness, threshold), indices, chunk.flow))
 
 
 @dataclass(frozen=True)
@@ -44,7 +67,7 @@ class KeepChangedSeeds(Step):
     """Removes the seeds that look the same in all stills of a static camera's burst."""
 
     def __call__(self, estimate: Estimate, context: Context) -> Estimate:
-        return _with_seeds(estimate, changed_objects(Seeds(masks=estimate.coarse), context.scene.chunk.images))
+        return replace(estimate, coarse=changed_objects(estimate.coarse, context.scene.chunk.images))
 
 
 @dataclass(frozen=True)
@@ -56,5 +79,24 @@ class KeepConfirmedSeeds(Step):
         return replace(estimate, coarse=confirmed_motion(estimate.coarse, context.scene.first_subtraction)[0])
 
 
-def _with_seeds(estimate: Estimate, seeds: Seeds) -> Estimate:
-    return replace(estimate, coarse=seeds.masks, seed_probability=seeds.probability, warning=seeds.warning)
+@dataclass(frozen=True)
+class FillPauses(Step):
+    """Propagates the seeds through a pause by optical flow, which needs no features."""
+
+    filling: PauseFilling
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        return replace(estimate, coarse=self.filling.fill(context.scene.chunk, estimate.coarse))
+
+
+def changed_objects(objects: Float[Tensor, "t h w"], stills: Sequence[Image]) -> Float[Tensor, "t h w"]:
+    """Return the objects of a static camera's burst without those that look the same in all stills."""
+    small = [resize_area(still, objects.shape[1:]) for still in stills]
+    kept = []
+    for soft, image in zip(objects, small, strict=True):
+        change = np.max([difference(image, match_exposure(other, image)) for other in small], 0) > VISIBLE_CHANGE
+        labels = cv2.connectedComponents((soft > 0.5).numpy().view(np.uint8))[1]
+        is_changed = np.bincount(labels.ravel(), change.ravel()) >= _MIN_CHANGED_FRACTION * np.bincount(labels.ravel())
+        is_changed[0] = True  # the background keeps its low probabilities
+        kept.append(soft * torch.from_numpy(is_changed[labels]))
+    return torch.stack(kept)

@@ -17,7 +17,8 @@ from model.masks.shapes import Ids
 
 _STILLS_PER_SECOND = 2.0  # assumed at most, whatever the rate at which the stills are played
 _ROUNDING_SECONDS = 1e-9
-
+_MIN_SIMILARITY = 0.5  # the cosine above which a track may be an object of an earlier chunk
+_MIN_OVERLAP = 0.25  # of a track without an embedding, with the track that it continues
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
 
@@ -61,10 +62,6 @@ class ChunkTracks:
     embeddings: Mapping[int, Tensor]
     """Appearance of each track as a unit vector, by which it is re-identified in later chunks. A track without one can
     only continue the track that it overlaps at the boundary between the chunks."""
-    min_similarity: float = 0.5
-    """Cosine similarity above which a track may be an object of an earlier chunk."""
-    min_overlap: float = 0.25
-    """Fraction of a track without an embedding that must lie on the track that it continues."""
     is_exact: bool = False
     """Whether the ids follow the foreground pixel by pixel, so that foreground without an id is noise."""
     zoom: float = 1.0
@@ -197,10 +194,10 @@ class ClipIdentities:
             return {}
         below = np.stack([np.bincount(last[first == local], minlength=self._count + 1) for local in new])
         overlap = torch.from_numpy(below[:, known] / below.sum(1, keepdims=True).clip(1)).float()
-        scores = overlap * (overlap >= tracks.min_overlap)
+        scores = overlap * (overlap >= _MIN_OVERLAP)
         if tracks.embeddings and self._embeddings:
             similarity = torch.stack([*tracks.embeddings.values()]) @ torch.stack([*self._embeddings.values()]).T
             described = np.s_[: len(tracks.embeddings), : len(self._embeddings)]
             scores *= 2  # the range of the sum below, so that a mere look-alike cannot take the id of a continued track
-            scores[described] = torch.where(similarity > tracks.min_similarity, similarity + overlap[described], 0)
+            scores[described] = torch.where(similarity > _MIN_SIMILARITY, similarity + overlap[described], 0)
         return {new[row]: known[column] for row, column in assign(scores).items()}

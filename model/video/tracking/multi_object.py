@@ -17,12 +17,11 @@ from model.masks.regions import regions_in
 from model.masks.resize import resize_linear, resize_nearest
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
-from model.masks.soft import resize_mask
 from model.networks.instance_network import InstanceNetwork
 from model.video.batching import in_parallel
 from model.video.camera import CameraMotion
 from model.video.change import OBJECT_CHANGE
-from model.video.chunk import Networks
+from model.video.chunk import ChunkMasks, Networks
 from model.video.keyframes import Keyframes
 from model.video.registration import Shift, shift_at
 from model.video.spool import ObjectSpool, ProbabilitySpool
@@ -106,10 +105,8 @@ class MultiObjectTracking:
         Specks and brief fragments get no id of their own. They then join the nearest object instead of being removed,
         so that the foreground stays the model's. With ``keyframes``, the parts of a large object are joined.
         """
-        size = images[0].shape[:2]
-        masks = ProbabilitySpool(resize_mask(mask, size) for mask in segments.groups(foreground))
-        camera = CameraMotion.moving(images).registered(lambda frame: masks.group(frame).numpy() > 0.5)
-        tracks = self.track(masks, camera, frame_rate, networks.close_ups)
+        found = ChunkMasks.of(CameraMotion.moving(images), segments.groups(foreground))
+        tracks = self.track(found.masks, found.camera, frame_rate, networks.close_ups)
         tracks = with_appearance(tracks, keyframes, networks.instance_embedding)
         ids = RunLengthIds(resize_nearest(each, segments.frame_shape[1:]) for each in tracks.ids)
         confidence = _mean_probabilities(ids, segments.groups(foreground))

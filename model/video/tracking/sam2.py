@@ -30,7 +30,7 @@ from model.sam2.embedding import PromptedTrack
 from model.sam2.tracking import KeyframeTracker
 from model.threads import mapped
 from model.video.chunk import ChunkResult, Networks, OnProgress, frames_in
-from model.video.roi import RoiSelection
+from model.video.keyframes import RoiSelection
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 

@@ -17,8 +17,7 @@ from model.video.cues.motion import MovingPixels
 from model.video.flow import ChunkFlow, FlowConfig
 from model.video.pipelines import Default
 from model.video.predictor import VideoPredictor
-from model.video.scene import Scene
-from model.video.steps.base import Context
+from model.video.steps.base import Context, Scene
 from tasks.registry.model_files import load_motion_model
 from tasks.synthetic.random_scenes import random_scene
 from tests.tasks.support.moving_square import ColourMethod

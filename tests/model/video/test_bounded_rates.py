@@ -23,9 +23,8 @@ from model.video.cues.trained import TrainedCue
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
 from model.video.pipelines import Default
 from model.video.predictor import VideoPredictor
-from model.video.scene import Facts
 from model.video.spool import ProbabilitySpool
-from model.video.steps.base import Estimate
+from model.video.steps.base import Estimate, Facts
 from model.weights import load_state_dict
 from tasks.prediction.networks import bundled_foreground
 from tasks.registry.model_files import load_motion_model

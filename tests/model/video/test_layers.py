@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 import torch
 
-from model.video.cues.layers import moving_layers
+from model.video.cues.proposals import moving_layers
 from model.video.flow import ChunkFlow
 
 SIZE = (64, 112)

@@ -14,9 +14,9 @@ from model.video.chunk import Observer
 from model.video.cues.fusion import Fusion, propagate_keyframes
 from model.video.cues.motion import MovingPixels
 from model.video.cues.objectness import FeatureDiffusion, ObjectnessPrior
+from model.video.keyframes import RoiSelection
 from model.video.masks import Cue
 from model.video.refinement import LearnedRefinement
-from model.video.roi import RoiSelection
 from tests.model.video.support import RATE, Measured, chunk_of, networks_of
 
 SIZE = (64, 112)

@@ -8,8 +8,8 @@ import pytest
 
 from model.methods.gwm_cue import GwmCueConfig
 from model.video import presets
-from model.video.scene import Facts
 from model.video.steps.appearance import CompleteByAppearance
+from model.video.steps.base import Facts
 from tasks.prediction.networks import preset_of_method
 
 IMAGE = Facts(is_image=True, is_burst=True)

@@ -25,7 +25,7 @@ def keyframe(*, known=NOTHING, changed=NOTHING, weak=NOTHING, confidence=0.99):
 
 def verified(keyframes, earlier=()):
     """Return whether each car is added in the last keyframe."""
-    mask = Proposals()._verified(keyframes[-1], keyframes, earlier)
+    mask = Proposals().verified(keyframes[-1], keyframes, earlier)
     return tuple(bool(mask[car.numpy() > 0].mean() > 0.9) for car in (DRIVES, PARKED))
 
 

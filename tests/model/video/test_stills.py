@@ -11,8 +11,8 @@ import torch
 
 import gwm
 from model.optical_flow.dis import DisEstimator
-from model.video.cues.seeds import Seeds, changed_objects
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
+from model.video.steps.seeds import changed_objects
 from tasks.base.options import ObjectOptions
 from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
@@ -49,7 +49,7 @@ def test_an_object_that_is_the_same_in_all_stills_is_dropped():
     frames, animal = animal_at(jumps(3))
     objects = torch.from_numpy(animal).float()
     objects[:, 120:140, 10:50] = 1  # parked
-    assert np.array_equal(changed_objects(Seeds(masks=objects), frames).masks.numpy() > 0.5, animal)
+    assert np.array_equal(changed_objects(objects, frames).numpy() > 0.5, animal)
 
 
 @pytest.mark.slow
