@@ -12,18 +12,12 @@ from model.errors import InputError
 
 
 def k_means(
-    points: Float[Tensor, "n c"],
-    num_clusters: int,
-    *,
-    initial_labels: Int[Tensor, " n"] | None = None,
-    num_starts: int = 10,
-    max_iterations: int = 300,
-    seed: int = 0,
+    points: Float[Tensor, "n c"], num_clusters: int, *, num_starts: int = 10, max_iterations: int = 300, seed: int = 0
 ) -> Int[Tensor, " n"]:
     """Return the cluster of each point by Lloyd's algorithm. The result is deterministic.
 
-    The run with the least inertia among ``num_starts`` k-means++ initialisations wins; with ``initial_labels`` there is
-    one run, from those. The defaults are those of scikit-learn. Raises InputError for fewer points than clusters.
+    The run with the least inertia among ``num_starts`` k-means++ initialisations wins. The defaults are those of
+    scikit-learn. Raises InputError for fewer points than clusters.
     """
     if not 1 <= num_clusters <= len(points):
         raise InputError(f"num_clusters={num_clusters}: expected 1 to {len(points)}, the number of points")
@@ -31,12 +25,7 @@ def k_means(
         return torch.zeros(len(points), dtype=torch.long, device=points.device)
     data = (points - points.mean(0)).detach().float().cpu().contiguous().numpy()
     labels = np.zeros((len(data), 1), np.int32)
-    flags = cv2.KMEANS_PP_CENTERS
-    if initial_labels is not None:
-        labels[:, 0] = initial_labels.cpu().numpy()
-        flags = cv2.KMEANS_USE_INITIAL_LABELS
-        num_starts = 1
     cv2.setRNGSeed(seed)  # OpenCV has one generator per thread
     criteria = (cv2.TERM_CRITERIA_MAX_ITER | cv2.TERM_CRITERIA_EPS, max_iterations, 0.0)
-    _, labels, _ = cv2.kmeans(data, num_clusters, labels, criteria, num_starts, flags)
+    _, labels, _ = cv2.kmeans(data, num_clusters, labels, criteria, num_starts, cv2.KMEANS_PP_CENTERS)
     return torch.from_numpy(labels[:, 0]).long().to(points.device)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import torch
 from jaxtyping import Float
@@ -13,6 +14,16 @@ from torch.optim.adamw import adamw
 
 from model.refinement import asymmetric_loss
 from model.segments import soft_iou
+
+_ADAMW: dict[str, Any] = {
+    "beta1": 0.9,
+    "beta2": 0.999,
+    "weight_decay": 0.01,
+    "eps": 1e-8,
+    "amsgrad": False,
+    "maximize": False,
+    "fused": True,
+}
 
 
 def fit(
@@ -37,7 +48,9 @@ def fit(
         on_step: called after each update with the step and its loss.
     """
     parameters = list(parameters)
-    optimiser = LightAdamW(parameters)
+    means = [torch.zeros_like(parameter) for parameter in parameters]
+    squares = [torch.zeros_like(parameter) for parameter in parameters]
+    steps = [torch.zeros((), device=parameter.device) for parameter in parameters]
     for step in range(num_steps):
         with torch.enable_grad():
             loss = loss_at_step(step)
@@ -45,7 +58,12 @@ def fit(
         if max_grad_norm is not None:
             nn.utils.clip_grad_norm_(parameters, max_grad_norm)
         warmup = min(1, (step + 1) / warmup_steps)
-        optimiser.step(warmup * learning_rate * (1 + math.cos(math.pi * step / num_steps)) / 2)
+        rate = warmup * learning_rate * (1 + math.cos(math.pi * step / num_steps)) / 2
+        gradients = [parameter.grad for parameter in parameters if parameter.grad is not None]
+        with torch.no_grad():  # the class torch.optim.AdamW would spend seconds on importing torch's compiler
+            adamw(parameters, gradients, means, squares, [], steps, lr=rate, **_ADAMW)
+        for parameter in parameters:
+            parameter.grad = None
         on_step(step, loss.detach())
 
 
@@ -66,38 +84,6 @@ def seeded(seed: int, device: torch.device | str = "cpu") -> Iterator[None]:
     finally:
         for generator, state in zip(generators, states, strict=True):
             generator.set_state(state)
-
-
-class LightAdamW:
-    """``torch.optim.AdamW`` without the class, whose first use spends seconds on importing torch's compiler."""
-
-    def __init__(self, parameters: Iterable[Tensor]) -> None:
-        self._parameters = list(parameters)
-        self._means = [torch.zeros_like(parameter) for parameter in self._parameters]
-        self._squares = [torch.zeros_like(parameter) for parameter in self._parameters]
-        self._steps = [torch.zeros((), device=parameter.device) for parameter in self._parameters]
-
-    @torch.no_grad()
-    def step(self, learning_rate: float) -> None:
-        """Update every parameter, and clear the gradients."""
-        adamw(
-            self._parameters,
-            [parameter.grad for parameter in self._parameters if parameter.grad is not None],
-            self._means,
-            self._squares,
-            [],
-            self._steps,
-            fused=True,
-            amsgrad=False,
-            beta1=0.9,
-            beta2=0.999,
-            lr=learning_rate,
-            weight_decay=0.01,
-            eps=1e-8,
-            maximize=False,
-        )
-        for parameter in self._parameters:
-            parameter.grad = None
 
 
 def mask_loss(found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, ""]:

@@ -4,12 +4,29 @@ from __future__ import annotations
 
 from typing import Literal
 
+import torch
 from jaxtyping import Float
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
 IMAGENET_MEAN = (123.675, 116.28, 103.53)  # RGB, 0..255; GWM's released configuration
 IMAGENET_STD = (58.395, 57.12, 57.375)
+
+
+class Normalisation(nn.Module):
+    """Normalises RGB images in 0..255 by ImageNet's statistics. It adds nothing to a state dict."""
+
+    mean: Tensor
+    std: Tensor
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1), persistent=False)
+        self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1), persistent=False)
+
+    def forward(self, images: Float[Tensor, "b 3 h w"]) -> Float[Tensor, "b 3 h w"]:
+        """Return the normalised images."""
+        return (images - self.mean) / self.std
 
 
 def similar_size(height: int, width: int, like: tuple[int, int], multiple: int = 32) -> tuple[int, int]:

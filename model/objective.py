@@ -26,6 +26,7 @@ from model.foreground.saliency import global_motion
 from model.images import resize_image
 from model.masks.soft import resize_mask
 from model.methods.base import Method, Segmenter
+from model.methods.frame_pairs import crop
 from model.refinement import Refinement
 from model.types import CLEAR_CHANGE, QUIET_CHANGE, FramePair, LossTerms, PairPart
 
@@ -236,5 +237,4 @@ def _crop(
     """Crop the masks like the first frames of the batch, and resize them to ``size``."""
     if windows is None:
         return F.interpolate(masks[:, None], size, mode="area")[:, 0]
-    grid = F.affine_grid(windows[: len(masks)].to(masks.device), [len(masks), 1, *size], align_corners=False)
-    return F.grid_sample(masks[:, None], grid, padding_mode="border", align_corners=False)[:, 0]
+    return crop(masks[:, None], windows[: len(masks)], size)[:, 0]

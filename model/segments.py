@@ -1,4 +1,4 @@
-"""Pooling of pixel values over soft segments, and broadcasting back to pixels."""
+"""Soft segments in training: pooling of pixel values over them, broadcasting back to pixels, and their IoU."""
 
 from __future__ import annotations
 
@@ -19,9 +19,6 @@ def segment_averages(values: Float[Tensor, "b c h w"], masks: Float[Tensor, "b k
 def blend(values: Float[Tensor, "b k c"], masks: Float[Tensor, "b k h w"]) -> Float[Tensor, "b c h w"]:
     """Give each pixel the values of its segments, weighted by their masks."""
     return torch.einsum("bkc,bkhw->bchw", values, masks)
-
-
-# Intersection over union of soft masks, for training.
 
 
 def soft_iou(found: Float[Tensor, "b h w"], target: Float[Tensor, "b h w"]) -> Float[Tensor, " b"]:

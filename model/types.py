@@ -6,6 +6,7 @@ columns of the network's resolution, H and W rows and columns of the optical flo
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -23,16 +24,8 @@ QUIET_CHANGE = 1.0
 """One that differs by less does not."""
 
 
-def _no_image() -> UInt8[Tensor, "3 0 0"]:
-    return torch.empty(3, 0, 0, dtype=torch.uint8)
-
-
-def _no_mask() -> Bool[Tensor, "0 0"]:
-    return torch.empty(0, 0, dtype=torch.bool)
-
-
-def _no_flow() -> Float[Tensor, "2 0 0"]:
-    return torch.empty(2, 0, 0)
+def _empty(*shape: int, dtype: torch.dtype = torch.float32) -> Callable[[], Tensor]:
+    return lambda: torch.empty(shape, dtype=dtype)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -52,14 +45,14 @@ class FramePair:
     """
 
     gap: int
-    image: UInt8[Tensor, "3 _ _"] = field(default_factory=_no_image)
-    later_image: UInt8[Tensor, "3 _ _"] = field(default_factory=_no_image)
-    flow: Float[Tensor, "2 _ _"] = field(default_factory=_no_flow)
-    flow_back: Float[Tensor, "2 _ _"] = field(default_factory=_no_flow)
-    mask: Bool[Tensor, "_ _"] = field(default_factory=_no_mask)
-    pseudo_label: UInt8[Tensor, "_ _"] = field(default_factory=lambda: _no_mask().byte())
-    tokens: Float[Tensor, "_ _ _"] = field(default_factory=lambda: torch.empty(0, 0, 0))
-    change: Float[Tensor, "_ _"] = field(default_factory=lambda: torch.empty(0, 0))
+    image: UInt8[Tensor, "3 _ _"] = field(default_factory=_empty(3, 0, 0, dtype=torch.uint8))
+    later_image: UInt8[Tensor, "3 _ _"] = field(default_factory=_empty(3, 0, 0, dtype=torch.uint8))
+    flow: Float[Tensor, "2 _ _"] = field(default_factory=_empty(2, 0, 0))
+    flow_back: Float[Tensor, "2 _ _"] = field(default_factory=_empty(2, 0, 0))
+    mask: Bool[Tensor, "_ _"] = field(default_factory=_empty(0, 0, dtype=torch.bool))
+    pseudo_label: UInt8[Tensor, "_ _"] = field(default_factory=_empty(0, 0, dtype=torch.uint8))
+    tokens: Float[Tensor, "_ _ _"] = field(default_factory=_empty(0, 0, 0))
+    change: Float[Tensor, "_ _"] = field(default_factory=_empty(0, 0))
 
     def __post_init__(self) -> None:
         for name, image in (("image", self.image), ("later_image", self.later_image)):

@@ -103,6 +103,16 @@ def fit_state_dict(network: nn.Module, state: Mapping[str, Tensor], source: str)
     modules = network.named_modules()
     optional = {f"{path}.{name}" for path, module in modules for name in getattr(module, "optional_state", ())}
     state = {name: value for name, value in expected.items() if name in optional} | dict(state)
+    if faults := misfits(state, expected):
+        raise WeightsError(
+            f"{source} does not fit {type(network).__name__}: {faults}. "
+            "Give the weights of this architecture, or choose the architecture of these weights"
+        )
+    network.load_state_dict(state)
+
+
+def misfits(state: Mapping[str, Tensor], expected: Mapping[str, Tensor]) -> str:
+    """Name the first keys that are missing, unexpected or of another shape; empty if the state fits."""
     faults = [f"{name} is missing" for name in expected if name not in state]
     faults += [f"{name} is not part of the network" for name in state if name not in expected]
     faults += [
@@ -110,13 +120,9 @@ def fit_state_dict(network: nn.Module, state: Mapping[str, Tensor], source: str)
         for name, tensor in expected.items()
         if name in state and state[name].shape != tensor.shape
     ]
-    if faults:
-        raise WeightsError(
-            f"{source} does not fit {type(network).__name__}: {'; '.join(faults[:_MAX_KEYS_NAMED])}"
-            f"{f'; and {len(faults) - _MAX_KEYS_NAMED} more' if len(faults) > _MAX_KEYS_NAMED else ''}. "
-            "Give the weights of this architecture, or choose the architecture of these weights"
-        )
-    network.load_state_dict(state)
+    if len(faults) > _MAX_KEYS_NAMED:
+        faults[_MAX_KEYS_NAMED:] = [f"and {len(faults) - _MAX_KEYS_NAMED} more"]
+    return "; ".join(faults)
 
 
 def _torch_load(path: Path) -> object:

@@ -219,8 +219,6 @@ _RULES: dict[str, Callable[[ClipEvidence], Tensor]] = {
 }
 
 
-# The rule of GWM's released image evaluation, for comparison with its numbers.
-
 TOUCHING = 0.3  # mean above which a mask counts as touching a side all along (released notebook)
 
 
@@ -235,6 +233,9 @@ def border_contact(masks: Float[Tensor, "n H W"]) -> Float[Tensor, " n"]:
 
 
 def foreground_of_two(masks: Float[Tensor, "2 H W"]) -> int:
-    """Return which of two soft masks is the foreground: the one that touches the border less, the second in a tie."""
+    """Return which of two soft masks is the foreground: the one that touches the border less, the second in a tie.
+
+    This is the rule of GWM's released image evaluation, for comparison with its numbers.
+    """
     first, second = border_contact(masks).tolist()
     return 0 if first < second else 1

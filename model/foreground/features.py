@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import InputError
-from model.images import IMAGENET_MEAN, IMAGENET_STD, resize_image
+from model.images import Normalisation, resize_image
 from model.losses.motion_models import MotionModelName, fit_motion, motion_model
 from model.types import Segmentation
 
@@ -89,8 +89,6 @@ class DinoFeatures:
     def __init__(self, keys: nn.Module, *, image_size: tuple[int, int] | None = (128, 224)) -> None:
         self.keys = keys
         self.image_size = image_size
-        self._mean = torch.tensor(IMAGENET_MEAN).view(3, 1, 1)
-        self._std = torch.tensor(IMAGENET_STD).view(3, 1, 1)
 
     @torch.no_grad()
     def __call__(
@@ -102,8 +100,7 @@ class DinoFeatures:
         """Return the keys; the images are resized as for the segmentation network."""
         height, width = images.shape[-2:]
         resized = resize_image(images.float(), self.image_size or (height, width))
-        normalised = (resized - self._mean.to(resized)) / self._std.to(resized)
-        (features,) = self.keys(normalised).values()
+        (features,) = self.keys(Normalisation().to(resized)(resized)).values()
         return features
 
 

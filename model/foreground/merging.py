@@ -64,13 +64,13 @@ def spectral_bipartition(affinity: Float[Tensor, "b k k"]) -> Bool[Tensor, "b k"
 
 
 def merge_segments(
-    probabilities: Float[Tensor, "b k h w"], features: Float[Tensor, "b c hf wf"], *, floor: float = AFFINITY_FLOOR
+    probabilities: Float[Tensor, "b k h w"], features: Float[Tensor, "b c hf wf"]
 ) -> Bool[Tensor, "b k"]:
     """Return which of two groups each segment of each image belongs to; K=2 needs no merging."""
     batch, num_segments = probabilities.shape[:2]
     if num_segments == 2:
         return torch.tensor([False, True], device=probabilities.device).expand(batch, 2)
-    return spectral_bipartition(affinity_matrix(pool_features(probabilities, features), floor=floor))
+    return spectral_bipartition(affinity_matrix(pool_features(probabilities, features)))
 
 
 def merge_by(

@@ -56,6 +56,3 @@ def _weighted_quadratic(
     model = motion_model("quadratic")
     theta = fit_motion(weights[:, None], flow, model)
     return motion_fields(theta, size or (flow.shape[-2], flow.shape[-1]), model)[:, 0]
-
-
-__all__ = ["global_motion", "motion_saliency"]

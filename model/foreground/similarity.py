@@ -1,4 +1,4 @@
-"""Semantic constraints that restrict the pseudo-labels of refinement to regions of similar appearance.
+"""Masks and regions of similar appearance: a score of their alignment, and constraints on pseudo-labels.
 
 ::
 
@@ -85,12 +85,6 @@ def normalised_cut(masks: Float[Tensor, "n m"], alike: Float[Tensor, "n m m"]) -
     return between / to_mask.sum(1).clamp_min(1e-6) + between / to_rest.sum(1).clamp_min(1e-6)
 
 
-# Motion-semantic alignment: a label-free score of how coherent a mask is in appearance (IMAS; RCF, CVPR 2023).
-#
-# As in RCF, a mask is scored by its normalised cut. RCF compares DINO keys over the whole image. Here any features may
-# be used, including colours, so only nearby pixels are compared. The fraction of the image border that the mask covers
-# is subtracted, because a background is coherent too. This correlates better with J than the plain normalised cut does.
-
 GRID = (32, 56)
 """Rows and columns that masks and features are reduced to."""
 NEAR = 0.1
@@ -114,6 +108,11 @@ def semantic_alignment(masks: Bool[Tensor, "t h w"], affinity: Float[Tensor, "t 
     """Return the alignment of each frame's mask: at most 1, and -1 for an empty or a full mask.
 
     A grid cell belongs to the mask if at least half of it is covered, so scattered pixels do not count.
+
+    This label-free score tells how coherent a mask is in appearance (IMAS; RCF, CVPR 2023). As in RCF, it rests on the
+    normalised cut. RCF compares DINO keys over the whole image. Here any features may be used, including colours, so
+    only nearby pixels are compared. The fraction of the image border that the mask covers is subtracted, because a
+    background is coherent too. This correlates better with J than the plain normalised cut does.
     """
     small = (F.interpolate(masks[:, None].float(), GRID, mode="area")[:, 0] >= 0.5).float()
     inside = small.flatten(1)

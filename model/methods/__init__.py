@@ -5,16 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from model.methods.amd import Amd, AmdConfig
-from model.methods.amd_dino import AmdDino, AmdDinoConfig
 from model.methods.base import Method, MethodConfig
-from model.methods.detector import Detector as _Detector
-from model.methods.detector import DetectorConfig as _DetectorConfig
+from model.methods.detector import Detector, DetectorConfig
 from model.methods.first_student import FirstStudent, FirstStudentConfig
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.gwm_cue import GwmCue, GwmCueConfig
 from model.methods.imas import Imas, ImasConfig
-from model.methods.imas_dino import ImasDino, ImasDinoConfig
 from model.methods.motion import Motion, MotionConfig
+from model.methods.on_dino import AmdDino, AmdDinoConfig, ImasDino, ImasDinoConfig
 from model.methods.realtime import RealtimeConfig, RealtimeModel
 from model.methods.things import Things, ThingsConfig
 
@@ -29,7 +27,7 @@ METHODS: dict[str, tuple[type[MethodConfig], Callable[..., Method]]] = {
     "things": (ThingsConfig, Things),
     "realtime": (RealtimeConfig, RealtimeModel),
     "first_student": (FirstStudentConfig, FirstStudent),
-    "detector": (_DetectorConfig, _Detector),
+    "detector": (DetectorConfig, Detector),
 }
 """Config class and network class of each method, by name. The first is the default."""
 

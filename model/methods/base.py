@@ -26,14 +26,15 @@ from torch.nn import functional as F
 from model.networks.dino_segmenter import FrozenTokens
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
-# Remembers what a model's training footage looks like, so that the model is not applied to another field.
-
 _NUM_VIEWS = 1024  # so that a camera with 0.5 % of the samples is nearly always among them
 _MIN_SIMILARITY = 0.5  # other places of one field mostly have 0.6 to 0.85, and other fields less than 0.45
 
 
 class TrainingViews(nn.Module):
-    """The mean token of the backbone's deepest block, for each of the latest training samples."""
+    """The mean token of the backbone's deepest block, for each of the latest training samples.
+
+    They keep a model from being applied to another field.
+    """
 
     optional_state: ClassVar[tuple[str, ...]] = ("descriptors",)
 
@@ -61,8 +62,6 @@ class TrainingViews(nn.Module):
     def _describe(self, tokens: Float[Tensor, "b rows columns _c"]) -> Float[Tensor, "b c"]:
         return F.normalize(tokens[..., -self.descriptors.shape[1] :].float().mean((1, 2)), dim=1)
 
-
-# The interface of a segmentation method, which is all that training, evaluation and inference depend on.
 
 PredictorKind = Literal["segments", "coarse-segments", "motion", "objectness", "cue", "student", "objects"]
 """How a model segments videos: alone, alone with the mask refiner, as the motion network or the objectness head of the

@@ -25,18 +25,6 @@ from model.methods.detector_network import FrameDetector, decoded_cells
 from model.networks.foreground_network import SIZE_MULTIPLE, Objects, working_size
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
-# Fine-tuning with frozen batch normalisation.
-
-
-def freeze_statistics(network: nn.Module) -> None:
-    """Put the batch normalisations into evaluation mode. Their scales and biases are still trained."""
-    for layer in network.modules():
-        if isinstance(layer, nn.modules.batchnorm._BatchNorm):
-            layer.eval()
-
-
-# Remembers what a detector's training footage looks like, as statistics of colour and texture.
-
 NUM_SCENES = 256
 
 _SIZE = (224, 336)
@@ -47,7 +35,7 @@ _MAX_DISTANCE = 0.9  # the clips of one camera mostly have less than 0.6, and ot
 
 
 class KnownScenery(nn.Module):
-    """Quantiles of colour and texture of some frames. They recognise a camera, but not the rest of its field."""
+    """Quantiles of colour and texture of training frames. They recognise a camera, but not the rest of its field."""
 
     optional_state: ClassVar[tuple[str, ...]] = ("statistics", "holds_on_new_cameras")
 
@@ -84,8 +72,6 @@ def _describe(image: Image) -> Float[np.ndarray, " c"]:
         lightness = cv2.pyrDown(lightness)
     return np.concatenate(values).astype(np.float32)
 
-
-# The trained detector (method ``detector``): the bundled network, fine-tuned on the objects that motion has verified.
 
 _MAX_WIDTH = 4
 _VIEW_CHANNELS = 384  # of the bundled head's DINOv2
@@ -155,7 +141,9 @@ class Detector(Method):
     def train(self, mode: bool = True) -> Detector:
         """Keep the statistics of the batch normalisations frozen, so that no sample depends on the others."""
         super().train(mode)
-        freeze_statistics(self)
+        for layer in self.modules():
+            if isinstance(layer, nn.BatchNorm2d):
+                layer.eval()  # its scale and bias are still trained
         return self
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:

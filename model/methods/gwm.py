@@ -14,8 +14,8 @@ import torch
 from jaxtyping import Float, Num
 from torch import Tensor, nn
 
-from model.errors import InputError, WeightsError
-from model.images import IMAGENET_MEAN, IMAGENET_STD, resize_flow, resize_image
+from model.errors import InputError
+from model.images import Normalisation, resize_flow, resize_image
 from model.losses.flow_reconstruction import FoldedFlow, blended_loss, fold_flow, mixture_loss, unexplained_motion
 from model.losses.motion_models import MotionModelName
 from model.methods.base import FetchBackbone, Method, MethodConfig
@@ -112,17 +112,13 @@ class GwmConfig(MethodConfig):
 class Gwm(Method):
     """GWM around one segmentation network."""
 
-    mean: Tensor
-    std: Tensor
-
     def __init__(self, config: GwmConfig) -> None:
         super().__init__(config)
         self.config = config
         self.network = _build_network(config)
         self.has_stable_roles = config.network == "dino"
         self._mask_size = mask_size(config.image_size) if config.network == "dino" else config.image_size
-        self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1), persistent=False)
-        self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1), persistent=False)
+        self._normalise = Normalisation()
 
     def prepare(self, pair: FramePair) -> dict[str, Tensor]:
         """Resize image and flow; for the mixture objective also fold the flow onto the network's grid.
@@ -189,13 +185,13 @@ class Gwm(Method):
         Raises InputError for a frozen backbone without weights, which would stay random.
         """
         wanted = self.config.maskformer
-        if self.config.network != "maskformer":
+        if not isinstance(self.network, MaskFormer):
             return
         if wanted.backbone_weights is not None:
             # Architectures are recognised by their published width, which a narrowed network does not have.
             networks = (wanted.backbone,) if wanted.width_divisor == 1 else ()
             state = fetch(wanted.backbone_weights, wanted.backbone_sha256, networks)
-            self.load_backbone(state, source=wanted.backbone_weights)
+            self.network.backbone.load_pretrained(state, wanted.backbone_weights)
         elif not wanted.train_backbone:
             raise InputError(
                 "method.maskformer.backbone_weights is unset and train_backbone is false: the backbone would stay "
@@ -205,15 +201,6 @@ class Gwm(Method):
     def rate_factors(self, backbone: float) -> Mapping[str, float]:
         """Give the pretrained backbone its own learning rate."""
         return {"network.backbone.": backbone}
-
-    def load_backbone(self, state: Mapping[str, Tensor], source: str) -> None:
-        """Load a MaskFormer's backbone from published weights with timm's key names; the head is unchanged.
-
-        Raises WeightsError, naming ``source``, if they do not fit.
-        """
-        if not isinstance(self.network, MaskFormer):
-            raise WeightsError(f"{source}: a U-Net has no backbone to load; set method.network=maskformer")
-        self.network.backbone.load_pretrained(state, source)
 
     def _flow_reconstruction(
         self, logits: Float[Tensor, "b k h w"], batch: Mapping[str, Tensor], progress: float
@@ -227,9 +214,6 @@ class Gwm(Method):
         else:
             folded = fold_flow(batch["flow"], self._mask_size, config.motion_model)
         return mixture_loss(logits.softmax(1), folded, config.motion_model)
-
-    def _normalise(self, images: Float[Tensor, "b 3 h w"]) -> Float[Tensor, "b 3 h w"]:
-        return (images - self.mean) / self.std
 
 
 def _build_network(config: GwmConfig) -> nn.Module:

@@ -21,11 +21,12 @@ from model.methods.gwm import Gwm, GwmConfig
 from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens
 from model.types import LossTerms, Segmentation
 
-# A linear layer that weight decay pulls back to its initial weights instead of to zero (L2-SP, Li et al., 2018).
-
 
 class AnchoredLinear(nn.Linear):
-    """``weight`` and ``bias`` are frozen. Training changes a correction, which starts at zero."""
+    """A layer that weight decay pulls back to its initial weights instead of to zero (L2-SP, Li et al., 2018).
+
+    ``weight`` and ``bias`` are frozen. Training changes a correction, which starts at zero.
+    """
 
     optional_state: ClassVar[tuple[str, ...]] = ("weight_change", "bias_change")
 
@@ -39,9 +40,6 @@ class AnchoredLinear(nn.Linear):
     def forward(self, input: Float[Tensor, "*b c"]) -> Float[Tensor, "*b k"]:
         """Apply the corrected weights."""
         return F.linear(input, self.weight + self.weight_change, self.bias + self.bias_change)
-
-
-# GWM as a cue of the default pipeline: the method of the default training.
 
 
 @dataclass(frozen=True, kw_only=True)

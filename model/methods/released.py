@@ -1,7 +1,8 @@
 """Imports the checkpoints that the authors of GWM, AMD and RCF released: infers their settings and renames their keys.
 
 Sizes are read from tensor shapes. The number of attention heads can not be, so GWM's released 8 is assumed. GWM's files
-(detectron2's layout) hold the pixel decoder and the query decoder, but not the frozen DINO backbone.
+(detectron2's layout) hold the pixel decoder and the query decoder, but not the frozen DINO backbone. AMD's and RCF's
+have mmseg's layout.
 """
 
 from __future__ import annotations
@@ -18,8 +19,6 @@ from model.errors import WeightsError
 from model.networks.backbones import DINO_HEADS
 from model.networks.frozen_vit import HEAD_CHANNELS
 from model.optical_flow.pwc import convert_arflow_checkpoint
-
-# Maps the keys of released checkpoints to ours: GWM's (detectron2's layout), and AMD's and RCF's (mmseg's).
 
 HEAD_PREFIX = "sem_seg_head."
 
@@ -135,8 +134,6 @@ def _segmenter_name(name: str) -> str:
         name = re.sub(pattern, ours, name)
     return name
 
-
-# Imports the checkpoints that the authors of GWM, AMD and RCF released: infers their settings and renames their keys.
 
 State = Mapping[str, Tensor]
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, ClassVar, Literal
+from typing import ClassVar, Literal
 
 import torch
 from jaxtyping import Float, Num
@@ -22,9 +22,6 @@ from model.errors import InputError, WeightsError
 from model.methods.base import FetchBackbone, Method, MethodConfig, PredictorKind
 from model.networks.frozen_vit import PatchFeatures
 from model.types import FramePair, LossTerms, PairPart, Segmentation
-
-if TYPE_CHECKING:
-    pass
 
 _SHAPE = (9, 16)  # aspect ratio that samples are resized to, so that they can be batched
 
@@ -125,7 +122,7 @@ class Things(Method):
         return {"features": F.interpolate(features, size, mode="area")[0].half().cpu()}
 
     def training_loss(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
-        """Return the masks with a zero loss; ``MotionGuided`` adds the pseudo-label loss."""
+        """Return the masks with a zero loss; ``Objective`` adds the pseudo-label loss."""
         masks = self._masks(batch["features"].float())
         return LossTerms(total=0 * masks.sum(), masks=masks)
 
@@ -139,15 +136,6 @@ class Things(Method):
         """Like ``segment``, with about this many patches."""
         features = self._features(images, num_cells)
         return Segmentation(probabilities=self._masks(features), features=features)
-
-    def grid(self, height: int, width: int, num_cells: int | None = None) -> tuple[int, int]:
-        """Return the rows and columns of patches that ``segment`` or ``segment_patches`` spends on an image."""
-        return self._backbone[0].grid(height, width, num_cells or self.config.segment_cells or self.config.num_cells)
-
-    @property
-    def backbone(self) -> PatchFeatures:
-        """The attached backbone, which another head may share."""
-        return self._backbone[0]
 
     def _masks(self, features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b 2 h w"]:
         objectness = self.head(features).float().sigmoid()

@@ -22,14 +22,12 @@ from model.images import similar_size
 from model.masks.shapes import Image
 from model.masks.soft import WHOLE_FRAME, crop_mask
 
-# Edge contrast, a label-free score of a mask: any object has edges, whether it moves or not.
-
 _EDGE_SIZE = (256, 448)
 _HALF_CONTRAST = 60.0  # the Sobel response that scores 0.5: a step of 15 levels in 8-bit CIELAB
 
 
 def edge_contrast(mask: Bool[Tensor, "h w"], image: Image) -> float:
-    """Return the mean colour gradient across the mask's boundary, saturated to 0..1."""
+    """Return the mean colour gradient across the mask's boundary, saturated to 0..1. Any object has edges."""
     size = similar_size(image.shape[0], image.shape[1], _EDGE_SIZE)
     lab = cv2.cvtColor(cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2Lab)
     gradient, normal = (
@@ -41,12 +39,6 @@ def edge_contrast(mask: Bool[Tensor, "h w"], image: Image) -> float:
     return float((length * across / (across + _HALF_CONTRAST)).sum() / max(length.sum(), 1e-3))
 
 
-# Feature coherence, a label-free score of a mask: patches that look alike should be on the same side of it.
-#
-# A mask loses by a part of an object that it leaves out, and by water, smoke or shadow that it takes in. Optical flow
-# and a teacher's masks have these errors themselves, so scores that rest on them prefer the teacher to a better model.
-# Patches do not resolve boundaries, so a mask that is a few pixels too wide loses nothing.
-
 _TEMPERATURE = 0.1  # of the softmax over cosine similarities
 
 
@@ -56,6 +48,10 @@ def feature_coherence(
     roi: Float[Tensor, " 4"],
 ) -> float:
     """Return the soft IoU of a mask with its leave-one-out prediction from similar patches, 0..1.
+
+    A mask loses by a part of an object that it leaves out, and by water, smoke or shadow that it takes in. Optical flow
+    and a teacher's masks have these errors themselves, so scores that rest on them prefer the teacher to a better
+    model. Patches do not resolve boundaries, so a mask that is a few pixels too wide loses nothing.
 
     Args:
         mask: the mask of a whole frame.
@@ -71,8 +67,6 @@ def feature_coherence(
 def _iou(first: Tensor, second: Tensor) -> float:
     return float(first.minimum(second).sum()) / max(float(first.maximum(second).sum()), 1e-6)
 
-
-# Mask quality: the label-free score by which the promotion gate ranks models.
 
 Masks = Bool[np.ndarray, "t h w"]
 

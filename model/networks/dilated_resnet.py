@@ -13,7 +13,7 @@ from jaxtyping import Float, Num
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.images import IMAGENET_MEAN, IMAGENET_STD
+from model.images import Normalisation
 from model.networks.backbones import RESNET_CHANNELS, ResNetBackbone
 from model.types import Segmentation
 
@@ -33,13 +33,9 @@ class DilatedSegmenter(nn.Module):
     width_divisor: divides all widths; published weights fit 1.
     """
 
-    mean: Tensor
-    std: Tensor
-
     def __init__(self, *, num_segments: int, dilations: Dilations, merge_features: bool, width_divisor: int) -> None:
         super().__init__()
-        self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1), persistent=False)
-        self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1), persistent=False)
+        self._normalise = Normalisation()
         self.merge_features = merge_features
         self.backbone = dilated_resnet50(dilations, width_divisor)
         first, *_, last = self.backbone.channels
@@ -47,7 +43,7 @@ class DilatedSegmenter(nn.Module):
 
     def forward(self, images: Float[Tensor, "b 3 h w"]) -> tuple[Float[Tensor, "b k hm wm"], Float[Tensor, "b c _ _"]]:
         """Return mask logits at a quarter or an eighth of the resolution, and stage 4's features."""
-        first, *_, last = self.backbone((images - self.mean) / self.std)
+        first, *_, last = self.backbone(self._normalise(images))
         if not self.merge_features:
             return self.head(last), last
         return self.head(torch.cat([first, _enlarge(last, first.shape[-2:])], dim=1)), last

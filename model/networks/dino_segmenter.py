@@ -137,10 +137,6 @@ class DinoSegmenter(nn.Module):
                 f"expected block {config.blocks[-1]} with {config.channels}: "
                 "set method.dino.blocks and method.dino.channels, or name other features"
             )
-        self.use_backbone(backbone)
-
-    def use_backbone(self, backbone: PatchFeatures) -> None:
-        """Take a matching backbone that is loaded already, without copying it."""
         self._backbone.network = backbone
 
     def forward(

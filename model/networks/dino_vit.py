@@ -40,11 +40,9 @@ class DinoKeys(nn.Module):
         num_blocks: int,
         num_heads: int,
         patch_size: int = _PATCH_SIZE,
-        stride: int = STRIDE,
         second_version: bool = False,
     ):
         super().__init__()
-        self.stride = stride
         self.num_heads = num_heads
         self.padding = 0
         sizes: dict[str, Any] = {"patch_size": patch_size}
@@ -97,7 +95,7 @@ class DinoKeys(nn.Module):
 
     def _embed(self, images: Float[Tensor, "b 3 h w"]) -> tuple[Float[Tensor, "b n c"], tuple[int, int]]:
         projection = self.vit.patch_embed.proj
-        patches = F.conv2d(images, projection.weight, projection.bias, stride=self.stride, padding=self.padding)
+        patches = F.conv2d(images, projection.weight, projection.bias, stride=STRIDE, padding=self.padding)
         grid = (patches.shape[2], patches.shape[3])
         tokens = patches.flatten(2).mT + self._positions(grid)
         first = self.vit.cls_token + self.vit.pos_embed[:, :1]

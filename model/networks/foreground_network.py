@@ -1,4 +1,4 @@
-"""The network that segments a frame against a running background model."""
+"""The networks that segment a frame against a running background model, and find the boxes of its objects."""
 
 from __future__ import annotations
 
@@ -127,8 +127,6 @@ def _pixel_shuffle(quads: Float[Tensor, "b 4 h w"]) -> Float[Tensor, "b H W"]:
 def _upsampled(coarse: Float[Tensor, "b c h w"], fine: Float[Tensor, "b c H W"]) -> Float[Tensor, "b c H W"]:
     return F.interpolate(coarse, fine.shape[-2:], mode="bilinear")
 
-
-# A network that segments a frame against a running plate, and finds the centres and boxes of its objects.
 
 NUM_CELL_PLANES = 6
 """Outputs for each cell of ``CELL_PX`` pixels; ``instances_in`` decodes them."""

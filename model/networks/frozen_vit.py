@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.errors import WeightsError
-from model.images import IMAGENET_MEAN, IMAGENET_STD
+from model.images import Normalisation
 from model.weights import fit_state_dict
 
 HEAD_CHANNELS = 64  # of every published DINO model: ViT-S has 384 channels and 6 heads, ViT-B 768 and 12
@@ -92,18 +92,15 @@ def _tokens(count: int, channels: int) -> nn.Parameter:
     return nn.Parameter(torch.empty(1, count, channels))
 
 
-# Patch features from a frozen self-supervised vision transformer: the last block's normalised tokens, as a map.
-#
-# Any plain ViT with timm's names works; DINO and DINOv2 are available by name (``gwm weights``).
-
 _MIN_PATCHES = 2  # per side
 
 
 class PatchFeatures(nn.Module):
-    """A vision transformer that returns a feature for every patch of an image; it is never trained."""
+    """A vision transformer that returns a feature for every patch of an image; it is never trained.
 
-    mean: Tensor
-    std: Tensor
+    The features are the last block's normalised tokens. Any plain ViT with timm's names works; DINO and DINOv2 are
+    available by name (``gwm weights``).
+    """
 
     def __init__(self, vit: nn.Module) -> None:
         """``vit`` has its weights loaded. Those of a timm model are copied."""
@@ -112,8 +109,7 @@ class PatchFeatures(nn.Module):
         self.vit: FrozenVit = own.eval().requires_grad_(False)
         self.patch_size = own.patch_size
         self.num_channels = own.channels
-        self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1), persistent=False)
-        self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1), persistent=False)
+        self._normalise = Normalisation()
 
     @classmethod
     def from_state(cls, state: Mapping[str, Tensor], source: str) -> PatchFeatures:
@@ -143,4 +139,4 @@ class PatchFeatures(nn.Module):
     def _input(self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int]) -> Float[Tensor, "b 3 h w"]:
         size = (grid[0] * self.patch_size, grid[1] * self.patch_size)
         shown = F.interpolate(images.float(), size=size, mode="bilinear", antialias=True, align_corners=False)
-        return (shown - self.mean) / self.std
+        return self._normalise(shown)

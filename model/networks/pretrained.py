@@ -13,15 +13,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 import torch
-from torch import Size, Tensor, nn
+from torch import Tensor, nn
 
 from model.errors import WeightsError
 from model.networks.frozen_vit import FrozenVit
+from model.weights import misfits
 
 State = Mapping[str, Tensor]
-
-_MAX_FAULTS_NAMED = 5
-"""Mismatches listed in an error; the first few show which network the file is for."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -31,31 +29,22 @@ class PretrainedBackbone:
     Attributes:
         kind: A key of ``CONVERTERS``.
         network: The published network of the same size, or None.
-        unused: Keys of the file that are not part of the backbone.
-        missing: Keys of the network that the file lacks.
-        misshapen: Shape mismatches, as "name is (…), expected (…)".
-        unexpected: Backbone keys that the network does not have.
+        faults: The keys that do not fit the network that the sizes describe; empty if all do.
     """
 
     kind: str
     network: str | None
     state: dict[str, Tensor]
-    unused: tuple[str, ...]
-    missing: tuple[str, ...]
-    misshapen: tuple[str, ...]
-    unexpected: tuple[str, ...]
+    faults: str
 
     def require_whole(self, source: str) -> None:
         """Raise WeightsError unless the weights match the network exactly.
 
         Unexpected keys count too: a network without DINOv2's LayerScale, for example, computes something else.
         """
-        faults = [f"{name} is missing" for name in self.missing]
-        faults += [*self.misshapen, *(f"{name} is not part of the network" for name in self.unexpected)]
-        if faults:
+        if self.faults:
             raise WeightsError(
-                f"{source} is not a complete {self.kind} network: {'; '.join(faults[:_MAX_FAULTS_NAMED])}"
-                f"{f'; and {len(faults) - _MAX_FAULTS_NAMED} more' if len(faults) > _MAX_FAULTS_NAMED else ''}. "
+                f"{source} is not a complete {self.kind} network: {self.faults}. "
                 "Give the whole checkpoint of a DINO ViT, a Swin transformer or a ResNet-50"
             )
 
@@ -73,36 +62,22 @@ def recognise_backbone(state: State) -> str | None:
     return None
 
 
-def convert_backbone(state: State, source: str, kind: str | None = None) -> PretrainedBackbone:
+def convert_backbone(state: State, source: str) -> PretrainedBackbone:
     """Rename a backbone's weights to timm's names and compare them with the network that their sizes describe.
 
-    source: where the state came from, for the message. kind: which of ``CONVERTERS`` it is for, recognised when None.
-    Raises WeightsError if it is not a DINO ViT, a Swin transformer or a ResNet. Missing names and wrong shapes are
-    listed in the result.
+    Raises WeightsError, which names ``source``, if it is not a DINO ViT, a Swin transformer or a ResNet. Missing names
+    and wrong shapes are listed in the result.
     """
-    kind = kind or recognise_backbone(state)
-    if kind not in CONVERTERS:
+    kind = recognise_backbone(state)
+    if kind is None:
         raise WeightsError(
             f"{source} is not a known backbone, its keys begin with {', '.join(list(state)[:3])}: "
             "expected a DINO ViT, a Swin transformer (Microsoft, MoBY, timm, torchvision) or a ResNet-50"
         )
-    wrapped = _unwrapped(state)
-    converted = CONVERTERS[kind](wrapped)
+    converted = CONVERTERS[kind](_unwrapped(state))
     network, expected = _described_network(kind, converted, source)
-    used = {id(tensor) for tensor in converted.values()}
-    return PretrainedBackbone(
-        kind=kind,
-        network=network,
-        state={name: converted[name] for name in expected if name in converted},
-        unused=tuple(name for name, tensor in state.items() if id(tensor) not in used),
-        missing=tuple(name for name in expected if name not in converted),
-        misshapen=tuple(
-            f"{name} is {tuple(converted[name].shape)}, expected {tuple(shape)}"
-            for name, shape in expected.items()
-            if name in converted and converted[name].shape != shape
-        ),
-        unexpected=tuple(name for name in converted if name not in expected),
-    )
+    known = {name: converted[name] for name in expected if name in converted}
+    return PretrainedBackbone(kind=kind, network=network, state=known, faults=misfits(converted, expected))
 
 
 def _unwrapped(state: State) -> dict[str, Tensor]:
@@ -202,11 +177,11 @@ CONVERTERS: dict[str, Callable[[State], dict[str, Tensor]]] = {
 """From unwrapped names to timm's, by kind of network."""
 
 
-def _described_network(kind: str, state: State, source: str) -> tuple[str | None, dict[str, Size]]:
-    """Return the published network of these sizes, if it is one, and the names and shapes of all its parts."""
+def _described_network(kind: str, state: State, source: str) -> tuple[str | None, State]:
+    """Return the published network of these sizes, if it is one, and its state dict, which has only shapes."""
     try:
         network, module = {"dino": _vit, "swin": _swin, "resnet": _resnet}[kind](state)
-        return network, {name: tensor.shape for name, tensor in module.state_dict().items()}
+        return network, module.state_dict()
     except (AssertionError, ArithmeticError, LookupError, RuntimeError, TypeError, ValueError) as error:
         raise WeightsError(f"{source} describes no {kind} network ({type(error).__name__}: {error})") from error
 

@@ -2,6 +2,9 @@
 
 A frame's feature pyramid is computed once and shared by all its pairs. Both networks need sides that are multiples of
 64, so frames are resized, and the flow is resized and rescaled back to the frame's resolution.
+
+Tables map the layer names of released checkpoints to ours. A name that is in no table is kept, so our own checkpoints
+pass unchanged and loading reports any unexpected key.
 """
 
 from __future__ import annotations
@@ -29,11 +32,6 @@ from model.optical_flow.pwc_networks import (
     enlarge_flow,
 )
 from model.weights import fit_state_dict, load_state_dict, sha256_of
-
-# Converts the released checkpoints of PWC-Net and ARFlow to this project's parameter names.
-#
-# Each table maps the original layer names to ours. A name that is in no table is kept, so our own checkpoints pass
-# unchanged and loading reports any unexpected key.
 
 _NUMERALS = ("One", "Two", "Thr", "Fou", "Fiv", "Six")  # of sniklaus/pytorch-pwc
 _COARSE_TO_FINE = (6, 5, 4, 3, 2)  # both ports count levels by the logarithm of their stride
@@ -107,8 +105,6 @@ def _arflow_layers() -> dict[str, str]:
         names[f"flow_estimators.conv{i + 1}.0"] = f"matcher.estimator.convolutions.{i}.0"
     return names
 
-
-# Optical flow of PWC-Net and of ARFlow, with the weights of their authors.
 
 ARFLOW_SIZE = (384, 640)
 """Rows and columns that ARFlow's authors recommend for their KITTI models; for their Sintel models it is 448x1024."""

@@ -30,18 +30,6 @@ from torchvision.models.optical_flow import RAFT
 from torchvision.models.optical_flow._utils import make_coords_grid
 from torchvision.models.optical_flow.raft import ConvGRU, UpdateBlock
 
-# RAFT's recurrent update operator, with the constant part of its convolutions precomputed.
-#
-# torchvision's block convolves (hidden state, context, motion) in every update, though the context never changes. A
-# convolution is linear in its input channels, so the context's part is computed once per frame and added:
-#
-# ::
-#
-#     conv([hidden, context, motion]) = conv_1([hidden, motion]) + conv_2(context) + bias
-#                                        every update               once per frame
-#
-# The two gates of a recurrent unit read the same input, so they are one convolution. Tensors are channels_last.
-
 
 class ContextTerms(NamedTuple):
     """What the context of a frame adds to the gates and to the candidate of one recurrent unit."""
@@ -84,7 +72,16 @@ class _RecurrentUnit(nn.Module):
 
 
 class UpdateOperator(nn.Module):
-    """torchvision's update block without the context, which ``context_terms`` prepares."""
+    """torchvision's update block without the context, which ``context_terms`` prepares.
+
+    torchvision's block convolves (hidden state, context, motion) in every update, though the context never changes. A
+    convolution is linear in its input channels, so the context's part is computed once per frame and added::
+
+        conv([hidden, context, motion]) = conv_1([hidden, motion]) + conv_2(context) + bias
+                                           every update               once per frame
+
+    The two gates of a recurrent unit read the same input, so they are one convolution.
+    """
 
     def __init__(self, block: UpdateBlock, context_size: int) -> None:
         super().__init__()
@@ -146,8 +143,6 @@ def _as_linear(layer: nn.Conv2d) -> nn.Linear:
     linear.bias = nn.Parameter(layer.bias.detach().clone())
     return linear
 
-
-# torchvision's RAFT, reordered so that per-frame work is shared by all pairs.
 
 _STRIP_ROWS = 8  # 2, 4 and 8 are equally fast and precise
 

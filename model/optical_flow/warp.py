@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import product
-from typing import Any, Literal, TypeVar
+from typing import Literal
 
+import numpy as np
 import torch
 from jaxtyping import Bool, Float
-from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -17,8 +17,6 @@ MIN_COVERAGE = 0.2
 
 _MAX_PRIORITY = 4.0  # the logarithm of the largest weight in softmax splatting; the smallest weight is 1
 _OWN_WEIGHT = 0.01
-
-Mask = TypeVar("Mask", Tensor, NDArray[Any])
 
 
 def warp(
@@ -38,22 +36,9 @@ def warp(
     return F.grid_sample(image, scaled, mode="bilinear", padding_mode=padding, align_corners=True)
 
 
-def warp_mask(mask: Mask, backward_flow: Tensor | NDArray[Any]) -> Mask:
-    """Propagate a mask [h, w] to another frame, given the flow [2, h, w] from that frame back to the mask's frame.
-
-    A float mask is sampled bilinearly, with replicated borders. Integer ids and boolean masks are sampled at the
-    nearest pixel, and are 0 where the flow leaves the frame.
-    """
-    values = torch.as_tensor(mask)
-    flow = torch.as_tensor(backward_flow)[None].float()
-    if values.is_floating_point():
-        warped = warp(values[None, None].float(), flow)[0, 0]
-    else:
-        height, width = values.shape
-        columns, rows = (pixel_grid(flow) + flow[0]).round().long()
-        inside = (columns >= 0) & (columns < width) & (rows >= 0) & (rows < height)
-        warped = values[rows.clamp(0, height - 1), columns.clamp(0, width - 1)] * inside
-    return warped if isinstance(mask, Tensor) else warped.numpy()
+def warp_mask(mask: Float[np.ndarray, "h w"], backward_flow: Tensor | np.ndarray) -> Float[np.ndarray, "h w"]:
+    """Propagate a soft mask to another frame by ``warp``, given the flow [2, h, w] from that frame back to its own."""
+    return warp(torch.as_tensor(mask)[None, None].float(), torch.as_tensor(backward_flow)[None].float())[0, 0].numpy()
 
 
 def pixel_grid(like: Float[Tensor, "b c h w"]) -> Float[Tensor, "2 h w"]:
@@ -64,13 +49,13 @@ def pixel_grid(like: Float[Tensor, "b c h w"]) -> Float[Tensor, "2 h w"]:
     return torch.stack([columns.expand(height, width), rows[:, None].expand(height, width)])
 
 
-def occluded(opposite_flow: Float[Tensor, "b 2 h w"], min_coverage: float = MIN_COVERAGE) -> Bool[Tensor, "b 1 h w"]:
+def occluded(opposite_flow: Float[Tensor, "b 2 h w"]) -> Bool[Tensor, "b 1 h w"]:
     """Return which pixels of a frame are occluded in the other frame. Not differentiable.
 
     ``opposite_flow`` leads from the other frame to this one and is splatted bilinearly. A pixel that receives less than
-    ``min_coverage`` has no correspondence (the range map of Wang et al., CVPR 2018; released ARFlow and AMD code).
+    ``MIN_COVERAGE`` has no correspondence (the range map of Wang et al., CVPR 2018; released ARFlow and AMD code).
     """
-    return coverage(opposite_flow.detach()) < min_coverage
+    return coverage(opposite_flow.detach()) < MIN_COVERAGE
 
 
 def coverage(flow: Float[Tensor, "b 2 h w"]) -> Float[Tensor, "b 1 h w"]:

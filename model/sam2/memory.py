@@ -12,7 +12,7 @@ from jaxtyping import Complex, Float
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.sam2.layers import NamedLayers, attend
+from model.sam2.image import NamedLayers, attend
 
 _EPS = 1e-6
 _LONGEST_WAVE = 10_000

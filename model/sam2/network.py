@@ -8,9 +8,7 @@ from dataclasses import replace
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from model.sam2.decoder import Outlines, Point, decode
-from model.sam2.encoder import Features, encode
-from model.sam2.layers import NamedLayers
+from model.sam2.image import Features, NamedLayers, Outlines, Point, decode, encode
 from model.sam2.memory import Memory, memorise, recall
 
 

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from model.errors import InputError
-from model.fitting import LightAdamW, seeded
+from model.fitting import fit, seeded
 from model.video.cues.colour import ColourNetwork, ColourSelfTraining
 from model.video.masks import otsu_threshold, recentre
 
@@ -42,17 +42,15 @@ def test_a_fitted_network_is_better_than_the_masks_it_learned_from() -> None:
     assert overlap(found) > 0.7
 
 
-def test_light_adamw_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
+def test_fit_makes_the_same_steps_as_the_optimiser_of_torch() -> None:
     torch.manual_seed(0)
     network = torch.nn.Linear(3, 2)
     peer = copy.deepcopy(network)
-    optimiser = LightAdamW(network.parameters())
+    inputs = torch.randn(3, 5, 3)
+    fit(network.parameters(), lambda step: network(inputs[step]).square().sum(), num_steps=3, learning_rate=0.1)
     expected = torch.optim.AdamW(peer.parameters(), weight_decay=0.01)
-    for rate in (0.1, 0.05, 0.02):
-        x = torch.randn(5, 3)
-        for trained in (network, peer):
-            trained(x).square().sum().backward()
-        optimiser.step(rate)
+    for rate, x in zip((0.1, 0.075, 0.025), inputs, strict=True):
+        peer(x).square().sum().backward()
         expected.param_groups[0]["lr"] = rate
         expected.step()
         expected.zero_grad()

@@ -12,7 +12,7 @@ from torch.nn import functional as F
 
 from model.errors import InputError
 from model.fitting import fit, mask_loss, seeded
-from model.images import IMAGENET_MEAN, IMAGENET_STD, similar_size
+from model.images import Normalisation, similar_size
 from model.masks.resize import downscale, resize_area
 from model.masks.shapes import Image
 from model.masks.soft import resize_mask
@@ -30,24 +30,20 @@ _PREDICTION_BATCH_SIZE = 16
 class ColourNetwork(nn.Module):
     """A U-Net from an RGB image in 0..255 to a foreground probability."""
 
-    mean: Tensor
-    std: Tensor
-
     def __init__(self, base_channels: int) -> None:
         super().__init__()
         self.network = BlockUNet(base_channels=base_channels, in_channels=3)
-        self.register_buffer("mean", torch.tensor(IMAGENET_MEAN).view(3, 1, 1))
-        self.register_buffer("std", torch.tensor(IMAGENET_STD).view(3, 1, 1))
+        self._normalise = Normalisation()
 
     def forward(self, images: Float[Tensor, "b 3 h w"]) -> Float[Tensor, "b h w"]:
         """Return the foreground probability of each pixel."""
-        logits, _ = self.network((images - self.mean) / self.std)
+        logits, _ = self.network(self._normalise(images))
         return logits[:, 0].float().sigmoid()
 
     @torch.no_grad()
     def predict(self, images: UInt8[Tensor, "n 3 h w"]) -> Float[Tensor, "n h w"]:
         """Return the probabilities on the CPU, averaged over each image and its horizontal flip."""
-        batches = (batch.to(self.mean.device).float() for batch in images.split(_PREDICTION_BATCH_SIZE))
+        batches = (batch.to(self._normalise.mean.device).float() for batch in images.split(_PREDICTION_BATCH_SIZE))
         return torch.cat([((self(batch) + self(batch.flip(-1)).flip(-1)) / 2).cpu() for batch in batches])
 
 

@@ -26,8 +26,7 @@ from model.masks.shapes import Ids, Image, area, select_components
 from model.masks.soft import resize_mask, roi_slices
 from model.matting import MattingConfig, VideoMatting
 from model.sam2.discovery import FrameProposals, ObjectDiscovery
-from model.sam2.embedding import PromptedTrack
-from model.sam2.tracking import KeyframeTracker
+from model.sam2.embedding import KeyframeTracker, PromptedTrack
 from model.threads import mapped
 from model.video.chunk import ChunkResult, Networks, OnProgress, frames_in
 from model.video.keyframes import RoiSelection

@@ -7,9 +7,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.losses import blended_energy as folded
-from model.losses.blended_energy import blended_energy
-from model.losses.flow_reconstruction import blended_loss, fold_flow, mixture_loss
+from model.losses import flow_reconstruction as folded
+from model.losses.flow_reconstruction import blended_energy, blended_loss, fold_flow, mixture_loss
 from model.losses.folding import fold_products, nodal_weights, refine, refine_adjoint
 from model.losses.motion_models import axis_powers, motion_model, remove_global_motion
 from tests.model.losses.reference import blended_reconstruction

@@ -16,7 +16,7 @@ from model.foreground.evidence import grouping_masks
 from model.methods import build_method
 from model.methods.base import Method, MethodConfig
 from model.methods.gwm import GwmConfig
-from model.methods.imas_dino import ImasDinoConfig
+from model.methods.on_dino import ImasDinoConfig
 from model.networks.dino_segmenter import DinoConfig
 from model.networks.frozen_vit import PatchFeatures
 from model.refinement import FOREGROUND, Refinement, RefinementConfig

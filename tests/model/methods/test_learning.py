@@ -8,8 +8,8 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from model.losses.segment_motion import cell_correlation, segment_translations
-from model.methods.amd_dino import AmdDinoConfig
+from model.losses.photometric import cell_correlation, segment_translations
+from model.methods.on_dino import AmdDinoConfig
 from model.networks.segment_flow import SegmentFlow
 from model.types import FramePair
 from tests.model.methods.test_dino import CONFIGS, DINO, SIZE, attached, batch_of

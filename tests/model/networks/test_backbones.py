@@ -130,13 +130,15 @@ def test_published_weights_are_loaded_without_their_classifier(name: str, diviso
     sizes = MaskFormerConfig(backbone=name, width_divisor=divisor, channels=32, num_decoder_layers=1)
     first, second = (Gwm(GwmConfig(network="maskformer", maskformer=sizes)) for _ in range(2))
     state: dict[str, Tensor] = dict(timms(first.network.backbone).state_dict())
-    second.load_backbone({**state, f"{head}.weight": torch.zeros(10, 4)}, "weights.pth")
+    second.network.backbone.load_pretrained({**state, f"{head}.weight": torch.zeros(10, 4)}, "weights.pth")
     for key, value in timms(second.network.backbone).state_dict().items():
         assert torch.equal(value, state[key]), key
     missing = next(iter(state))
     with pytest.raises(WeightsError, match=f"weights.pth does not fit .*: {missing} is missing"):
-        second.load_backbone({key: value for key, value in state.items() if key != missing}, "weights.pth")
+        second.network.backbone.load_pretrained(
+            {key: value for key, value in state.items() if key != missing}, "weights.pth"
+        )
     with pytest.raises(WeightsError, match=r"is \(1,\), expected"):
-        second.load_backbone({**state, missing: torch.zeros(1)}, "weights.pth")
+        second.network.backbone.load_pretrained({**state, missing: torch.zeros(1)}, "weights.pth")
     with pytest.raises(WeightsError, match="is not part of the network"):
-        second.load_backbone({**state, "decoder.weight": torch.zeros(1)}, "weights.pth")
+        second.network.backbone.load_pretrained({**state, "decoder.weight": torch.zeros(1)}, "weights.pth")

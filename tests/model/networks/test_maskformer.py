@@ -236,8 +236,6 @@ def test_unusable_configurations_are_errors(wrong: dict[str, object], message: s
 def test_a_maskformers_sizes_are_no_use_to_a_unet() -> None:
     with pytest.raises(InputError, match="has no effect on network='unet'"):
         GwmConfig(maskformer=MaskFormerConfig(channels=32))
-    with pytest.raises(WeightsError, match="dino: a U-Net has no backbone"):
-        Gwm(GwmConfig(base_channels=2)).load_backbone({}, "dino")
 
 
 def test_checkpoints_of_other_networks_are_no_released_heads() -> None:

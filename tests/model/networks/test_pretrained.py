@@ -22,10 +22,9 @@ def test_dino_is_taken_out_of_its_training_wrappers() -> None:
     plain = dino_state()
     for state in (plain, dino_full(plain), {f"module.{name}": tensor for name, tensor in dino_full(plain).items()}):
         found = convert_backbone(state, "dino.pth")
-        assert (found.kind, found.missing, found.misshapen, found.unexpected) == ("dino", (), (), ())
+        assert (found.kind, found.faults) == ("dino", "")
         assert found.state.keys() == plain.keys()
         assert all(torch.equal(found.state[name], tensor) for name, tensor in plain.items())
-    assert all("head." in name for name in convert_backbone(dino_full(plain), "dino.pth").unused)
 
 
 def test_the_recorded_dino_is_understood() -> None:
@@ -34,7 +33,7 @@ def test_the_recorded_dino_is_understood() -> None:
         found = convert_backbone(state, "golden")
         image = torch.from_numpy(golden["image"])
         expected = golden["keys.block12"]
-    assert (found.missing, found.misshapen, found.unexpected) == ((), (), ())
+    assert not found.faults
     keys = DinoKeys.from_state(found.state, num_heads=3)
     with torch.no_grad():
         (ours,) = keys(image).values()
@@ -45,19 +44,17 @@ def test_moby_becomes_timms_swin_as_timm_would_have_it() -> None:
     network = small_swin()
     state = moby(microsoft_swin(network))
     found = convert_backbone(state, "moby.pth")
-    assert (found.kind, found.missing, found.misshapen, found.unexpected) == ("swin", (), (), ())
+    assert (found.kind, found.faults) == ("swin", "")
     filtered = checkpoint_filter_fn(dict(microsoft_swin(network)), network)
     expected = {name: tensor for name, tensor in filtered.items() if not name.startswith("head.")}
     assert found.state.keys() == expected.keys()
     assert all(torch.equal(found.state[name], tensor) for name, tensor in expected.items())
-    assert {"queue1", "encoder_k.norm.weight", "projector.linear_out.weight"} <= set(found.unused)
 
 
 def test_timms_own_swin_passes_unchanged() -> None:
     state = small_swin().state_dict()
     found = convert_backbone(state, "timm.safetensors")
     assert found.state.keys() == {name for name in state if not name.startswith("head.")}
-    assert found.unused == tuple(name for name in state if name.startswith("head."))
 
 
 def test_torchvisions_swin_computes_the_same_under_timms_names() -> None:
@@ -66,7 +63,7 @@ def test_torchvisions_swin_computes_the_same_under_timms_names() -> None:
     for parameter in theirs.parameters():
         torch.nn.init.normal_(parameter, std=0.2)  # its own start leaves biases and tables at zero
     found = convert_backbone(theirs.state_dict(), "swin_t.pth")
-    assert (found.missing, found.misshapen, found.unexpected) == ((), (), ())
+    assert not found.faults
     ours = SwinTransformer(img_size=32, patch_size=4, window_size=4, num_classes=0, **sizes).eval()
     ours.load_state_dict(found.state)
     image = torch.randn(2, 3, 32, 32)
@@ -79,9 +76,8 @@ def test_torchvisions_resnet_is_timms() -> None:
         state = resnet50().state_dict()
         expected = ResNet(Bottleneck, (3, 4, 6, 3), num_classes=0).state_dict()
     found = convert_backbone(state, "resnet50.pth")
-    assert (found.network, found.missing, found.misshapen, found.unexpected) == ("resnet50", (), (), ())
+    assert (found.network, found.faults) == ("resnet50", "")
     assert found.state.keys() == expected.keys()
-    assert found.unused == ("fc.weight", "fc.bias")
 
 
 def test_batch_counters_that_old_files_lack_are_added() -> None:
@@ -89,7 +85,7 @@ def test_batch_counters_that_old_files_lack_are_added() -> None:
         state = ResNet(Bottleneck, (1, 1, 1, 1), num_classes=7).state_dict()
     old = {name: tensor for name, tensor in state.items() if not name.endswith("num_batches_tracked")}
     found = convert_backbone(old, "resnet.pth")
-    assert (found.network, found.missing) == (None, ())
+    assert (found.network, found.faults) == (None, "")
     assert found.state["bn1.num_batches_tracked"] == 0
 
 
@@ -114,11 +110,10 @@ def test_missing_misshapen_and_unexpected_weights_are_listed() -> None:
     del state["layers.1.blocks.0.attn.qkv.bias"]
     state["layers.0.blocks.0.mlp.fc1.weight"] = torch.zeros(3, 3)
     state["surprise"] = torch.zeros(1)
-    found = convert_backbone(state, "swin.pth")
-    assert found.missing == ("layers.1.blocks.0.attn.qkv.bias",)
-    (misshapen,) = found.misshapen
+    missing, unexpected, misshapen = convert_backbone(state, "swin.pth").faults.split("; ")
+    assert missing == "layers.1.blocks.0.attn.qkv.bias is missing"
     assert misshapen.startswith("layers.0.blocks.0.mlp.fc1.weight is (3, 3), expected (")
-    assert found.unexpected == ("surprise",)
+    assert unexpected == "surprise is not part of the network"
 
 
 def test_other_networks_are_errors() -> None:

@@ -5,8 +5,7 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from model.sam2.decoder import Point, decode
-from model.sam2.layers import NamedLayers
+from model.sam2.image import NamedLayers, Point, decode
 from model.sam2.network import Sam2
 from model.weights import load_state_dict
 from tests.resources.record_sam2 import CLICK, RECORDING, SIDE, STEP, picture

@@ -10,8 +10,7 @@ from torch.nn import functional as F
 
 from model.errors import InputError
 from model.masks.shapes import iou
-from model.sam2.decoder import Outlines
-from model.sam2.encoder import Features
+from model.sam2.image import Features, Outlines
 from model.sam2.memory import Memory
 from model.sam2.network import Sam2
 from model.video.chunk import ChunkResult, Networks
