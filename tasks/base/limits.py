@@ -13,6 +13,9 @@ _HOUR = 3600.0
 DEFAULT_FRAME_RATE = 25.0
 """Assumed for a stream without timestamps and without a frame rate, as FFmpeg does."""
 
+IMAGE_FRAME_RATE = 24.0
+"""Assumed for a sequence of images: the rate of DAVIS (Perazzi et al., CVPR 2016, section 3)."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class DecodeLimits:
@@ -66,11 +69,16 @@ class DecodeLimits:
         """The frame rate of a raw stream that declares none."""
         return DEFAULT_FRAME_RATE if self.frame_rate is None else self.frame_rate
 
+    @property
+    def image_frame_rate(self) -> float:
+        """The rate at which a sequence of images plays."""
+        return self.frame_rate or IMAGE_FRAME_RATE
+
     def with_rate(self, frame_rate: float) -> DecodeLimits:
         """Return these limits with the true rate that the user has stated for particular footage."""
         return _WithStatedRate(**asdict(self) | {"frame_rate": frame_rate})
 
-    def frame_rate_notice(self, assumed: float | None = None) -> str | None:
+    def frame_rate_notice(self, assumed: float | None) -> str | None:
         """Return the warning for footage that declares no frame rate; None if the user has set one."""
         if self.frame_rate is not None:
             return None

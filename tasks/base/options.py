@@ -1,8 +1,8 @@
-"""User settings of an ingest: how rows are computed, and how rejected, missing and duplicate footage is handled.
+"""User settings whose defaults the command line, the Prefect parameters and ``import gwm`` share.
 
-The command line options and the Prefect parameters are generated from these two classes, so each default is defined
-once. They are plain dataclasses because ``gwm --help`` needs them and pydantic is slow to import. A field's metadata
-holds the arguments of pydantic's ``Field``, which validates the values from the command line and from Prefect.
+The options and parameters of an ingest are generated from ``RecipeRequest`` and ``IngestPolicy``.
+They are plain dataclasses because ``gwm --help`` needs them and pydantic is slow to import. A field's metadata holds
+the arguments of pydantic's ``Field``, which validates the values from the command line and from Prefect.
 """
 
 from __future__ import annotations
@@ -106,9 +106,6 @@ class IngestPolicy:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "retry", tuple(sorted(parse_reasons(self.retry))))  # expands "all"
-
-
-# Thresholds for objects, whose defaults the command line, the Prefect parameters and ``import gwm`` share.
 
 
 @dataclass(frozen=True, kw_only=True)

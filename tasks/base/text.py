@@ -7,13 +7,13 @@ import json
 from model.errors import InputError
 
 
-def plural(count: int, noun: str, plural_form: str | None = None) -> str:
+def plural(count: int, noun: str) -> str:
     """Return a count followed by its noun in the right number.
 
-    >>> plural(1, "clip"), plural(0, "clip"), plural(2, "process", "processes")
-    ('1 clip', '0 clips', '2 processes')
+    >>> plural(1, "clip"), plural(0, "clip")
+    ('1 clip', '0 clips')
     """
-    return f"{count} {noun if count == 1 else plural_form or noun + 's'}"
+    return f"{count} {noun if count == 1 else noun + 's'}"
 
 
 def decode_text(data: bytes, name: str) -> str:

@@ -26,7 +26,7 @@ from PIL import Image, ImageOps
 
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
-from tasks.decoding.images import load_picture
+from tasks.decoding.images import is_deep, load_picture
 
 Labels = NDArray[np.int32]
 Mask = NDArray[np.bool_]
@@ -84,7 +84,7 @@ def decode_labels(data: bytes, name: str, limits: DecodeLimits = _LIMITS, *, sof
 
 
 def _read_picture(picture: Image.Image, is_jpeg: bool, soft: bool) -> Labels:
-    if picture.mode in ("I", "F") or picture.mode.startswith("I;16"):
+    if is_deep(picture):
         return _read_deep(np.asarray(picture), soft)
     if picture.mode == "L" and not picture.has_transparency_data:
         return _read_grey(np.asarray(picture), 255, is_jpeg, soft)

@@ -1,4 +1,7 @@
-"""Converts video frames to the sRGB that players show, honouring colour matrix, range, transfer and primaries.
+"""Converts video frames and pictures to the opaque sRGB that players and image viewers show, which all results assume.
+
+A video's colour matrix, range, transfer and primaries are honoured, as is a picture's ICC profile, such as a phone's
+Display P3. Transparency is composited over a checkerboard.
 
 For untagged video the matrix is guessed from the resolution, as players do. HDR (PQ and HLG, ITU-R BT.2100) and wide
 gamuts are mapped to sRGB: the reference white of 203 nits (BT.2408) becomes white, and brighter values are clipped.
@@ -38,6 +41,14 @@ _HLG_GAMMA = 1.2  # BT.2100, table 5, of a display of 1000 nits
 _HLG_WEIGHTS = (0.2627, 0.6780, 0.0593)  # of red, green and blue in the luminance of BT.2020
 _NUM_CODES = 1024  # of 10 bits
 _ROWS_AT_ONCE = 32  # HDR frames are converted in strips, so that the float32 intermediate stays in the CPU cache
+
+_SAMPLES = np.array([list(product((0, 64, 128, 192, 255), repeat=3))], np.uint8)  # colours on which a profile is tried
+
+_GREYS = (128, 224, 32)  # mean grey levels of the possible boards, the preferred one first
+_AMPLITUDE = 16  # the squares lie this far above and below the mean
+_SQUARES_PER_SIDE = 32
+_SIMILAR_LEVELS = 50  # grey levels within which a pixel is hard to tell from the board
+_NEGLIGIBLE = 0.2  # a smaller hidden fraction of the figure is no reason to leave the preferred board
 
 
 def assumed_colours(width: int, height: int) -> Colorspace:
@@ -115,11 +126,6 @@ def _srgb_codes() -> NDArray[np.uint8]:
     return np.round(255 * code).astype(np.uint8)
 
 
-# Converts a picture from its ICC profile, such as a phone's Display P3, to sRGB, which all results assume.
-
-_SAMPLES = np.array([list(product((0, 64, 128, 192, 255), repeat=3))], np.uint8)
-
-
 def srgb_transform(picture: Image.Image) -> ImageCms.ImageCmsTransform | None:
     """Return the conversion to sRGB; None if the picture needs none, or if its profile is damaged or does not fit."""
     profile = picture.info.get("icc_profile")
@@ -142,3 +148,45 @@ def _transform(profile: bytes, mode: str) -> ImageCms.ImageCmsTransform | None:
     if mode == "RGB" and np.allclose(transform.apply(Image.fromarray(_SAMPLES)), _SAMPLES.astype(float), atol=2):
         return None
     return transform
+
+
+class Checkerboard:
+    """The background of one clip. Its static texture also anchors optical flow, which a solid colour would not.
+
+    Any fixed board hides figures of its own brightness, so the first frame with visible pixels selects a grey, light
+    or dark one. The choice is then kept, so that the background does not flicker.
+
+    Attributes:
+        is_visible: Whether any frame so far has had transparency.
+    """
+
+    def __init__(self, *, keeps_alpha: bool = False) -> None:
+        self.is_visible = False
+        self._keeps_alpha = keeps_alpha
+        self._grey: int | None = None
+
+    def composite(self, image: NDArray[np.uint8], alpha: NDArray[np.uint8]) -> NDArray[np.uint8]:
+        """Return RGB [H, W, 3] with straight alpha [H, W] over the board; with ``keeps_alpha``, both as RGBA."""
+        if self._keeps_alpha:
+            return np.dstack([image, alpha])
+        image = np.ascontiguousarray(image)
+        if alpha.min() == 255:
+            return image
+        self.is_visible = True
+        if self._grey is None and alpha.any():
+            self._grey = _contrasting_grey(image, alpha)
+        side = max(2, max(alpha.shape) // _SQUARES_PER_SIDE)
+        rows, columns = ((np.arange(length) // side % 2).astype(np.uint8) for length in alpha.shape)
+        board = (self._grey or _GREYS[0]) - _AMPLITUDE + 2 * _AMPLITUDE * (rows[:, None] ^ columns)
+        opacity = alpha / np.float32(255)
+        return np.asarray(cv2.blendLinear(image, np.dstack([board] * 3), opacity, 1 - opacity), np.uint8)
+
+
+def _contrasting_grey(image: NDArray[np.uint8], alpha: NDArray[np.uint8]) -> int:
+    histogram = np.bincount(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY).ravel(), alpha.ravel(), minlength=256)
+
+    def hidden_fraction(grey: int) -> float:
+        similarity = np.exp(-(((np.arange(256) - grey) / _SIMILAR_LEVELS) ** 2))
+        return max(_NEGLIGIBLE, float(np.average(similarity, weights=histogram)))
+
+    return min(_GREYS, key=hidden_fraction)

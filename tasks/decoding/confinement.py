@@ -38,11 +38,29 @@ from tasks.base.limits import DecodeLimits
 # linux/sched.h
 _CLONE_NEWUSER = 0x10000000
 _CLONE_NEWNET = 0x40000000
-
+_CLONE_THREAD = 0x00010000
 
 # linux/prctl.h
 _PR_SET_PDEATHSIG = 1
 _PR_SET_DUMPABLE = 4
+_PR_SET_SECCOMP = 22
+_PR_SET_NO_NEW_PRIVS = 38
+
+# linux/bpf_common.h: LD|W|ABS, JMP|JEQ|K, ...
+_LOAD = 0x20
+_JUMP_EQUAL = 0x15
+_JUMP_ANY_BIT = 0x45
+_RETURN = 0x06
+
+# linux/seccomp.h: SECCOMP_MODE_FILTER, SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO
+_SECCOMP_MODE_FILTER = 2
+_ALLOW = 0x7FFF0000
+_FAIL = 0x00050000
+
+# struct seccomp_data, little endian
+_NR_OFFSET = 0
+_ARCH_OFFSET = 4
+_FIRST_ARGUMENT_OFFSET = 16
 
 _MAX_OPEN_FILES = 16  # standard streams, one channel and its shared memory
 _MEBIBYTE = 1 << 20
@@ -96,31 +114,6 @@ def _address_space() -> int:
         return int(Path("/proc/self/statm").read_text().split()[0]) * os.sysconf("SC_PAGE_SIZE")
     return 1 << 30
 
-
-# linux/prctl.h, linux/seccomp.h
-_PR_SET_NO_NEW_PRIVS = 38
-_PR_SET_SECCOMP = 22
-_SECCOMP_MODE_FILTER = 2
-
-
-# linux/bpf_common.h: LD|W|ABS, JMP|JEQ|K, ...
-_LOAD = 0x20
-_JUMP_EQUAL = 0x15
-_JUMP_ANY_BIT = 0x45
-_RETURN = 0x06
-
-
-# linux/seccomp.h: SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO
-_ALLOW = 0x7FFF0000
-_FAIL = 0x00050000
-
-
-# struct seccomp_data, little endian
-_NR_OFFSET = 0
-_ARCH_OFFSET = 4
-_FIRST_ARGUMENT_OFFSET = 16
-
-_CLONE_THREAD = 0x00010000  # linux/sched.h
 
 _MACHINES = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}
 """Column of the table below, and AUDIT_ARCH of linux/audit.h."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import os
 import queue
-import struct
 import threading
 import time
 from collections.abc import Iterator
@@ -19,22 +18,21 @@ from typing import Any
 
 import av
 import numpy as np
-from av.sidedata.sidedata import Type as SideDataType
 from av.video.reformatter import VideoReformatter
 from numpy.typing import NDArray
 
 from model.masks.resize import scaled_size
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
+from tasks.decoding.channel import Link
 from tasks.decoding.colours import RgbConverter, assumed_colours
 from tasks.decoding.confinement import install
-from tasks.decoding.demuxer import Demuxer
-from tasks.decoding.link import Link, opened
-from tasks.decoding.pacing import ClockOffset, Sampler, Timeline
+from tasks.decoding.demuxer import Demuxer, video_stream
 from tasks.decoding.packets import LIVE_PROTOCOLS, Packet, PacketFormat, pack
 from tasks.decoding.remux import COPIED_CODECS, TICKS, PacketCopier, PacketEncoder
+from tasks.decoding.resampling import ClockOffset, Sampler, Timeline
 from tasks.decoding.tls import untrusted
-from tasks.decoding.video import apply_display_matrix, playing_rank
+from tasks.decoding.video import apply_display_matrix, display_matrix
 
 _PIPE_DEMUXERS = "mpegts,matroska,flv,nut,mov,h264,hevc,mjpeg,mpjpeg,yuv4mpegpipe"
 _MAX_DELAY_SECONDS = 1.0  # that a live packet may wait for the decoder
@@ -62,8 +60,8 @@ def serve_feed(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
 
 
 def _serve_file(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
-    demuxer = Demuxer(opened(job, link), job["name"])
-    stream = _video_stream(demuxer.container, job["stream"])
+    demuxer = Demuxer(link.open(job), job["name"])
+    stream = video_stream(demuxer.container, job["name"], job["stream"])
     rate = demuxer.frame_rate(stream) or limits.assumed_frame_rate
     created = demuxer.container.metadata.get("creation_time", "")[:40]
     duration = demuxer.declared_seconds(stream)
@@ -80,7 +78,7 @@ def _serve_file(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
 def _serve_live(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
     container = _connect(job, link)
     install(allows_ioctl=job["live"] == "device")
-    stream = _video_stream(container)
+    stream = video_stream(container, job["name"])
     is_pipe = job["live"] == "pipe"
     link.channel.send({"opened": True})
     sender = _Sender(job, limits, link, stream, Timeline(1 / limits.assumed_frame_rate))
@@ -154,14 +152,6 @@ def _require_motion(arrivals: Iterator[tuple[Any, float]]) -> Iterator[tuple[Any
     if not any(_JPEG_START in bytes(packet) for packet, _ in first):
         raise FootageError("unavailable", f"the URL returns no video, but perhaps a web page or a playlist; {expected}")
     return chain(first, arrivals)
-
-
-def _video_stream(container: Any, index: int | None = None) -> Any:
-    videos = (each for each in container.streams.video if not each.disposition & av.stream.Disposition.attached_pic)
-    stream = max((each for each in videos if index in (None, each.index)), key=playing_rank, default=None)
-    if stream is None or stream.codec_context is None:
-        raise FootageError("no_video_stream", "it has no video stream in a known codec")
-    return stream
 
 
 def _timestamp(packet: Any) -> float | None:
@@ -318,8 +308,7 @@ class _Scaler:
     def to_rgb(self, frame: Any, codec: Any) -> NDArray[np.uint8]:
         """Return uint8 [H, W, 3]."""
         if self._matrix is None:
-            matrix = frame.side_data.get(SideDataType.DISPLAYMATRIX)
-            self._matrix = () if matrix is None else struct.unpack("=9i", bytes(matrix))
+            self._matrix = display_matrix(frame)
         if frame.colorspace == _UNSPECIFIED:  # by the original size
             frame.colorspace = assumed_colours(frame.width, frame.height)
         height, width = scaled_size(frame.height, frame.width, self._max_side)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import math
-import struct
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -109,10 +108,8 @@ class Feed(DecodeSession):
                 message = self.answer()
         except FootageError as error:
             raise next(iter(self._failures), error) from None
-        try:
+        with self.validating():
             return message.get("duration") and _finite(message["duration"]), str(message.get("created", ""))
-        except (TypeError, ValueError) as error:
-            raise self.protocol_error(error) from error
 
     def request(self, interval: float) -> None:
         """Let the child prepare the frame ``interval`` seconds after the last one, unless one is requested already."""
@@ -125,7 +122,7 @@ class Feed(DecodeSession):
         self.request(interval)
         self._is_requested = False
         data, message = _receive_bytes(self)
-        try:
+        with self.validating():
             packets = [each for each in unpack(data) if math.isfinite(each.seconds)]
             if "end" in message:
                 self.duration_seconds = _finite(message["end"])
@@ -142,8 +139,6 @@ class Feed(DecodeSession):
                 num_dropped=int(message["dropped"]),
                 num_damaged=int(message["damaged"]),
             )
-        except (KeyError, TypeError, ValueError, struct.error) as error:
-            raise self.protocol_error(error) from error
 
 
 def mux_clip(packets: Sequence[Packet], packet_format: PacketFormat, limits: DecodeLimits) -> bytes:
@@ -158,8 +153,9 @@ def _receive_bytes(session: DecodeSession) -> tuple[bytes, dict[str, Any]]:
     data = bytearray()
     while "data" in (message := session.answer()):
         data += session.picture(message).data
-        if len(data) > _MAX_DATA_BYTES:
-            raise session.protocol_error(ValueError(f"more than {_MAX_DATA_BYTES} bytes at once"))
+        with session.validating():
+            if len(data) > _MAX_DATA_BYTES:
+                raise ValueError(f"more than {_MAX_DATA_BYTES} bytes at once")
     return bytes(data), message
 
 

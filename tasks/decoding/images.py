@@ -1,4 +1,4 @@
-"""Decodes image files: frames to RGB, masks to booleans.
+"""Decodes image files to RGB, and reads when they were taken.
 
 Pillow is used because it reports truncated files, which OpenCV returns half grey, and keeps the indices of palette
 PNGs.
@@ -8,20 +8,21 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from importlib.util import find_spec
 from typing import Any, BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
-from PIL import Image, ImageOps, ImageSequence
+from PIL import ExifTags, Image, ImageOps, ImageSequence
 from pillow_heif import register_heif_opener
 
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
-from tasks.decoding.checkerboard import Checkerboard
-from tasks.decoding.colours import in_srgb, srgb_transform
+from tasks.decoding.channel import Levels
+from tasks.decoding.colours import Checkerboard, in_srgb, srgb_transform
 
 register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
 
@@ -30,11 +31,7 @@ _AVIF = ("AVIF",) if find_spec("PIL.AvifImagePlugin") else ()  # Pillow 11.3 and
 FORMATS = ("JPEG", "PNG", "WEBP", "BMP", "TIFF", *_AVIF, "HEIF")
 STACK_FORMATS = ("PNG", "WEBP", "TIFF", "GIF", *_AVIF)
 """Of single pictures, and of files that may hold several."""
-_EXIF_ORIENTATION = 0x0112  # Exif 2.32, tag Orientation; 1 is upright
 _OUTLIER_PERCENT = 0.1  # of the pixels at either end of the value range: dead pixels and reflections
-
-Levels = tuple[float, float]
-"""Black point and white point: the values that are mapped to 0 and 255."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -49,7 +46,7 @@ class DecodedImage:
 
     image: NDArray[np.uint8]
     is_plain_jpeg: bool
-    num_pictures: int = 1
+    num_pictures: int
 
 
 def decode_image(
@@ -67,7 +64,7 @@ def decode_image(
     Raises FootageError: "corrupt" if the bytes cannot be decoded, "too_large" above the pixel limit.
     """
     picture = load_picture(data, name, limits)
-    orientation = picture.getexif().get(_EXIF_ORIENTATION, 1)
+    orientation = picture.getexif().get(ExifTags.Base.Orientation, 1)  # 1 is upright
     is_plain = picture.format == "JPEG" and picture.mode == "RGB" and orientation == 1 and not srgb_transform(picture)
     upright = picture if orientation == 1 else ImageOps.exif_transpose(picture)
     image = to_rgb(upright, levels, board or Checkerboard())
@@ -87,6 +84,17 @@ def count_pictures(file: BinaryIO | Image.Image) -> int:
         return 1
 
 
+def capture_seconds(picture: Image.Image) -> float | None:
+    """Return the EXIF time of a photo in Unix seconds; local time counts as UTC unless its offset is given."""
+    tags = picture.getexif().get_ifd(ExifTags.IFD.Exif)
+    names = (ExifTags.Base.DateTimeOriginal, ExifTags.Base.SubsecTimeOriginal, ExifTags.Base.OffsetTimeOriginal)
+    moment, fraction, offset = (str(tags.get(name, "")).strip("\0 ") for name in names)
+    with suppress(ValueError):  # a camera whose clock was never set writes zeros or blanks
+        whole = datetime.strptime(moment + (offset.strip(" :") or "Z"), "%Y:%m:%d %H:%M:%S%z")
+        return whole.timestamp() + float(f"0.{fraction}")
+    return None
+
+
 def pictures_in(file: Image.Image) -> Iterator[Image.Image]:
     """Yield the images of a file that have the size of the first one; the others are previews."""
     size = None
@@ -101,7 +109,7 @@ def levels_of(picture: Image.Image) -> Levels | None:
 
     Thermal cameras, microscopes and depth sensors use a small part of what 16 bits or floating point can hold.
     """
-    return levels_of_values(np.asarray(picture)) if _is_deep(picture) else None
+    return levels_of_values(np.asarray(picture)) if is_deep(picture) else None
 
 
 def levels_of_values(values: NDArray[Any]) -> Levels:
@@ -113,18 +121,11 @@ def levels_of_values(values: NDArray[Any]) -> Levels:
     return float(low), float(high)
 
 
-def common_levels(first: Levels | None, second: Levels | None) -> Levels | None:
-    """Return the union of two value ranges, so that the frames of a clip are scaled alike."""
-    if first is None or second is None:
-        return first or second
-    return min(first[0], second[0]), max(first[1], second[1])
-
-
 def to_rgb(picture: Image.Image, levels: Levels | None, board: Checkerboard) -> NDArray[np.uint8]:
     """Return the pixels as uint8 [H, W, 3]; the arguments are as in ``decode_image``."""
-    own = levels_of(picture) if levels is None else levels
-    if own is not None and _is_deep(picture):
-        return grey_to_rgb(np.asarray(picture, np.float32), own)
+    if is_deep(picture):
+        values = np.asarray(picture)
+        return grey_to_rgb(values, levels or levels_of_values(values))
     if picture.has_transparency_data:
         rgba = picture.convert("RGBA")
         return board.composite(np.asarray(in_srgb(rgba)), np.asarray(rgba.getchannel("A")))
@@ -139,7 +140,8 @@ def grey_to_rgb(values: NDArray[Any], levels: Levels) -> NDArray[np.uint8]:
     return np.repeat(grey[..., None], 3, axis=-1)
 
 
-def _is_deep(picture: Image.Image) -> bool:
+def is_deep(picture: Image.Image) -> bool:
+    """Return whether a picture is greyscale with more than 8 bits."""
     return picture.mode in ("I", "F") or picture.mode.startswith("I;16")
 
 

@@ -82,7 +82,7 @@ def ends_inside_jpeg(file: BinaryIO) -> bool:
     return tail.rfind(_END_OF_IMAGE) <= tail.rfind(_START_OF_SCAN)
 
 
-def estimate_frame_count(packets: Iterable[Any], start: int, num_bytes: int) -> int:
+def count_frames(packets: Iterable[Any], start: int, num_bytes: int) -> int:
     """Return the number of frames of a file of ``num_bytes`` whose first frame is at the offset ``start``.
 
     The count is exact up to ``_SAMPLE_BYTES``, and extrapolated from the bit rate beyond, so that a file on an object
@@ -112,7 +112,8 @@ class DavClock:
     def __init__(self, file: BinaryIO, first: Any, interval_ms: int) -> None:
         self._file = file
         self._interval_ms = interval_ms
-        self._wall_ms, self._counter_ms = first.pts, self._counter_of(first)
+        self._wall_ms = first.pts
+        self._counter_ms = self._counter_of(first)
 
     def retimed(self, packets: Iterable[Any]) -> Iterator[Any]:
         """Yield the packets with new timestamps, or with none where the time is unknown."""

@@ -13,10 +13,9 @@ import numpy as np
 from av.bitstream import BitStreamFilterContext
 from numpy.typing import NDArray
 
-from tasks.base.limits import DecodeLimits
-from tasks.decoding.link import Link, opened
-from tasks.decoding.pacing import decoding_times, without_pauses
+from tasks.decoding.channel import Link
 from tasks.decoding.packets import Packet, PacketFormat, unpack
+from tasks.decoding.resampling import decoding_times, without_pauses
 
 TICKS = 90_000
 """Timestamp units per second."""
@@ -62,9 +61,9 @@ class PacketEncoder:
         return [Packet(seconds, each.is_keyframe, bytes(each)) for each in self._encoder.encode(frame)]
 
 
-def serve_mux(job: dict[str, Any], limits: DecodeLimits, link: Link) -> None:
+def serve_mux(job: dict[str, Any], link: Link) -> None:
     """Send an MP4 file of the job's packets, the first of which is an I-frame."""
-    first, *others = unpack(opened(job, link).read())
+    first, *others = unpack(link.open(job).read())
     packets = [first, *(each for each in others if each.seconds > first.seconds)]  # earlier ones need the previous GOP
     shown = [round(seconds * TICKS) for seconds in without_pauses([each.seconds for each in packets])]
     codec, width, height = job["format"]

@@ -12,6 +12,7 @@ import os
 import signal
 import socket
 import sys
+from contextlib import closing
 from dataclasses import dataclass
 
 from tasks.decoding.channel import Channel, ChannelError
@@ -37,9 +38,9 @@ def main() -> None:
     silence = os.open(os.devnull, os.O_RDWR)
     os.dup2(silence, 2)  # hides the decoders' messages; start-up errors have already been printed
     caller.send({"ready": os.getpid(), "no_network": has_no_network})
-    with _Children() as children:
+    with closing(_Children()) as children:
         while True:
-            if children.needs_spare and not caller.has_message():
+            if children.spare is None and not caller.has_message():
                 children.make_spare(caller)
             try:
                 _answer(caller, children)
@@ -64,24 +65,17 @@ class _Children:
     """The forked processes: one spare, the active ones, and killed ones that have not been reaped yet."""
 
     def __init__(self) -> None:
-        self._spare: _Spare | None = None
+        self.spare: _Spare | None = None
         self._active: set[int] = set()
         self._ending: set[int] = set()
 
-    def __enter__(self) -> _Children:
-        return self
-
-    def __exit__(self, *exception: object) -> None:
-        for pid in self._active | ({self._spare.pid} if self._spare else set()):
+    def close(self) -> None:
+        for pid in self._active | ({self.spare.pid} if self.spare else set()):
             os.kill(pid, signal.SIGKILL)
 
-    @property
-    def needs_spare(self) -> bool:
-        return self._spare is None
-
     def take(self, caller: Channel) -> _Spare:
-        spare = self._spare or self.make_spare(caller)
-        self._spare = None
+        spare = self.spare or self.make_spare(caller)
+        self.spare = None
         self._active.add(spare.pid)
         return spare
 
@@ -95,8 +89,8 @@ class _Children:
             caller.close()
             serve(theirs)
         theirs.close()
-        self._spare = _Spare(pid, ours)
-        return self._spare
+        self.spare = _Spare(pid, ours)
+        return self.spare
 
     def end(self, pid: int) -> None:
         """Kill a child, if it has not ended already."""

@@ -25,7 +25,7 @@ _KEPT_ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "LANG", "LC_ALL", "TMPDIR")
 class DecoderServer:
     """A running ``server.py``. ``ready`` is its first message."""
 
-    def __init__(self, *, has_network: bool = False) -> None:
+    def __init__(self, has_network: bool) -> None:
         self._lock = threading.Lock()
         ours, theirs = socket.socketpair()
         arguments = [str(theirs.fileno()), *(["network"] if has_network else [])]
@@ -49,15 +49,15 @@ class DecoderServer:
                 f"'{sys.executable} -m tasks.decoding.server' and look at what it prints"
             ) from error
 
-    def start(self) -> tuple[int, Channel]:
-        """Return the process id of a new child, and the channel to it."""
+    def start(self) -> tuple[DecoderServer, int, Channel]:
+        """Return this server, the process id of a new child, and the channel to it."""
         with self._lock:
             self._channel.send({"do": "start"})
             message, fd = self._channel.receive(_START_SECONDS)
             self._channel.send({"do": "confirm"})
         if fd is None:
             raise ChannelError("gave no child")
-        return int(message["pid"]), Channel(socket.socket(fileno=fd))
+        return self, int(message["pid"]), Channel(socket.socket(fileno=fd))
 
     def end(self, pid: int) -> None:
         """Kill a child without waiting for its end."""
@@ -78,20 +78,19 @@ class DecoderServer:
             self._process.wait(_START_SECONDS)
 
 
-_servers: dict[
-    tuple[int, bool], DecoderServer
-] = {}  # by process id, since a forked process needs its own, and by network
+# By process id, since a forked process needs its own, and by whether it has the network.
+_servers: dict[tuple[int, bool], DecoderServer] = {}
 _lock = threading.Lock()
 
 
 def start_child(*, has_network: bool = False) -> tuple[DecoderServer, int, Channel]:
     """Return the server, process id and channel of a new child. Raises ServiceError when the server dies twice."""
     try:
-        return _start_child(has_network)
+        return _server(has_network).start()
     except (ChannelError, TimeoutError):
         _close_server(has_network)
     try:
-        return _start_child(has_network)
+        return _server(has_network).start()
     except (ChannelError, TimeoutError) as error:
         raise ServiceError(f"the process that decodes footage ended twice ({error}); is memory short?") from error
 
@@ -106,16 +105,11 @@ def prepare_decoder() -> None:
     threading.Thread(target=start, daemon=True).start()
 
 
-def _start_child(has_network: bool) -> tuple[DecoderServer, int, Channel]:
-    server = _server(has_network)
-    return server, *server.start()
-
-
 def _server(has_network: bool) -> DecoderServer:
     key = os.getpid(), has_network
     with _lock:
         if key not in _servers:
-            _servers[key] = DecoderServer(has_network=has_network)
+            _servers[key] = DecoderServer(has_network)
             atexit.register(_close_server, has_network)
         return _servers[key]
 

@@ -5,21 +5,26 @@ An exploited child could ignore its limits, so the caller itself checks time, fi
 
 from __future__ import annotations
 
+import io
 import os
 import signal
 import socket
+import struct
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from typing import Any, BinaryIO, Self
 
 import numpy as np
+import psutil
 from numpy.typing import NDArray
 
 from tasks.base.errors import REJECTION_REASONS, FootageError, RejectionReason
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.channel import AUDIO_RATES, MAX_AUDIO_CHANNELS, SPEAKERS, AudioChunk, ChannelError, SharedBlock
 from tasks.decoding.server_handle import start_child
+from tasks.storage.retries import is_transient
 
 _WINDOW_BYTES = 1 << 20  # read from the file per request, at most
 _AHEAD_BYTES = 32 << 20
@@ -55,14 +60,11 @@ class DecodeSession:
         self._limits = limits
         self._name = str(job["name"])
         self._channel_axes = ((), (3,), (_MAX_CHANNELS,)) if job.get("keeps_alpha") else ((), (3,))
-        self._source = source
-        self._num_bytes = 0
         self._waited = self._stalled = 0.0
         self._ring: SharedBlock | None = None
         self._slot_bytes = 0
-        if source is not None:
-            self._num_bytes = self._length_of(source)
-            limits.check_bytes(self._num_bytes, self._name)
+        self._offer(io.BytesIO() if source is None else source)
+        limits.check_bytes(self._num_bytes, self._name)
         self.server, self._pid, self._channel = start_child(has_network=job.get("live") == "url")
         self._window = SharedBlock.create(_WINDOW_BYTES)
         message = {**job, "limits": asdict(limits), "window_bytes": _WINDOW_BYTES, "num_bytes": self._num_bytes}
@@ -81,11 +83,10 @@ class DecodeSession:
         if self._ring is not None:
             self._ring.close()
 
-    def ask(self, request: dict[str, Any], source: BinaryIO, num_bytes: int) -> dict[str, Any]:
+    def ask(self, request: dict[str, Any], source: BinaryIO) -> dict[str, Any]:
         """Send a request about another file, and wait for its answer."""
-        self._source = source
-        self._num_bytes = num_bytes
-        self.send({**request, "num_bytes": num_bytes})
+        self._offer(source)
+        self.send({**request, "num_bytes": self._num_bytes})
         return self.answer()
 
     def send(self, message: dict[str, Any], fd: int | None = None) -> None:
@@ -102,7 +103,7 @@ class DecodeSession:
         """Serve the child until it sends a result, and return that. Raises FootageError for a rejection or a limit."""
         while True:
             message = self._receive()
-            try:
+            with self.validating():
                 if "read" in message:
                     self._read(int(message["read"]), int(message["bytes"]))
                 elif "reserve" in message:
@@ -115,12 +116,10 @@ class DecodeSession:
                     raise _lack_of_memory(self._name, self._limits)
                 else:
                     return message
-            except (KeyError, TypeError, ValueError) as error:
-                raise self.protocol_error(error) from error
 
     def picture(self, message: dict[str, Any]) -> NDArray[np.uint8]:
         """Return a copy of the array that ``message`` refers to, uint8 [H, W] or [H, W, C], and free its slot."""
-        try:
+        with self.validating():
             shape = tuple(int(side) for side in message["shape"])
             slot = int(message["slot"])
             num_bytes = int(np.prod(shape))
@@ -129,14 +128,12 @@ class DecodeSession:
                 raise ValueError(f"a picture of shape {shape}")
             pixels = np.frombuffer(self._ring.memory, np.uint8, num_bytes, slot * self._slot_bytes)
             picture = pixels.reshape(shape).copy()
-        except (KeyError, TypeError, ValueError) as error:
-            raise self.protocol_error(error) from error
         self.send({"free": 1})
         return picture
 
     def audio_chunk(self, message: dict[str, Any]) -> AudioChunk:
         """Return a copy of the audio samples that ``message`` refers to, and free their slot."""
-        try:
+        with self.validating():
             samples = self.picture(message).view(np.int32)
             mask = int(message["channel_mask"])
             chunk = AudioChunk(int(message["rate"]), int(message["position"]), samples, mask)
@@ -144,27 +141,30 @@ class DecodeSession:
                 raise ValueError(f"audio of shape {samples.shape} at {chunk.sample_rate} Hz")
             if mask >> len(SPEAKERS) or mask.bit_count() not in (0, samples.shape[1]):
                 raise ValueError(f"the channel mask {mask:#x} for {samples.shape[1]} channels")
-        except (KeyError, TypeError, ValueError) as error:
-            raise self.protocol_error(error) from error
         return chunk
 
-    def protocol_error(self, error: Exception) -> FootageError:
-        """Return the rejection for an invalid message from the decoder, which has a bug or was exploited."""
-        return FootageError("crashed", f"the process that decoded {self._name} sent an invalid message: {error}")
-
-    def _length_of(self, source: BinaryIO) -> int:
+    @contextmanager
+    def validating(self) -> Iterator[None]:
+        """Reject the footage if the block finds a message invalid: the decoder has a bug or was exploited."""
         try:
-            return source.seek(0, os.SEEK_END)
+            yield
+        except (KeyError, TypeError, ValueError, struct.error) as error:
+            detail = f"the process that decoded {self._name} sent an invalid message: {error}"
+            raise FootageError("crashed", detail) from error
+
+    def _offer(self, source: BinaryIO) -> None:
+        """Serve the child's reads from this file."""
+        self._source = source
+        with self._reading():
+            self._num_bytes = source.seek(0, os.SEEK_END)
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
         except Exception as error:  # each file system has its own exception types: botocore's, aiohttp's
-            raise self._unreadable(error) from error
-
-    def _unreadable(self, error: Exception) -> FootageError:
-        from tasks.storage.retries import (
-            is_transient,  # imported late: the decoder process imports this module and must stay small
-        )
-
-        reason: RejectionReason = "unavailable" if is_transient(error) else "not_found"
-        return FootageError(reason, f"{self._name} could not be read to its end: {error}")
+            reason: RejectionReason = "unavailable" if is_transient(error) else "not_found"
+            raise FootageError(reason, f"{self._name} could not be read to its end: {error}") from error
 
     def _receive(self) -> dict[str, Any]:
         remaining = min(self._limits.stall_seconds - self._stalled, self._limits.wall_seconds - self._waited)
@@ -202,16 +202,14 @@ class DecodeSession:
 
     def _read(self, offset: int, num_bytes: int) -> None:
         """Copy file bytes into the shared window. Bytes appended since the job started are ignored."""
-        if self._source is None or not 0 <= offset <= self._num_bytes or not 0 <= num_bytes <= _WINDOW_BYTES:
+        if not 0 <= offset <= self._num_bytes or not 0 <= num_bytes <= _WINDOW_BYTES:
             raise ValueError(f"asked for {num_bytes} bytes from {offset}")
         expected = min(num_bytes, self._num_bytes - offset)
-        try:
+        with self._reading():
             self._source.seek(offset)
             data = self._source.read(expected)
             if len(data) < expected:  # the decoder would mistake a short read for a damaged file
                 raise EOFError(f"got {len(data)} of {expected} bytes from {offset}")
-        except Exception as error:  # see _length_of
-            raise self._unreadable(error) from error
         self._window.memory[: len(data)] = data
         self.send({"got": len(data)})
 
@@ -235,8 +233,6 @@ def _rejection(message: dict[str, Any]) -> FootageError:
 
 def _lack_of_memory(name: str, limits: DecodeLimits) -> FootageError:
     """Return a permanent rejection if the machine still had free memory, and a transient one otherwise."""
-    import psutil  # imported late: the decoder process imports this module and must stay small
-
     memory = psutil.virtual_memory()
     free = memory.available >> 20
     wanted = min(limits.memory_mb, memory.total // 2 >> 20)

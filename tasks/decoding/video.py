@@ -9,7 +9,8 @@ from __future__ import annotations
 import struct
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from itertools import islice
 from typing import Any, BinaryIO
 
@@ -23,14 +24,18 @@ from numpy.typing import NDArray
 from model.masks.resize import scaled_size
 from tasks.base.errors import FootageError
 from tasks.base.limits import DEFAULT_FRAME_RATE, DecodeLimits
-from tasks.decoding.audio import audio_streams, decode_audio
-from tasks.decoding.channel import AudioChunk, VideoInfo
-from tasks.decoding.checkerboard import Checkerboard
-from tasks.decoding.colours import RgbConverter
-from tasks.decoding.decoded import DecodedFrame, decoded_frames, with_damaged_end
-from tasks.decoding.demuxer import Demuxer
-from tasks.decoding.images import Levels, common_levels, grey_to_rgb, levels_of_values
-from tasks.decoding.interlaced import deinterlaced
+from tasks.decoding.channel import AudioChunk, Levels, VideoInfo, common_levels
+from tasks.decoding.colours import Checkerboard, RgbConverter
+from tasks.decoding.decoded import (
+    DecodedFrame,
+    audio_streams,
+    decode_audio,
+    decoded_frames,
+    deinterlaced,
+    with_damaged_end,
+)
+from tasks.decoding.demuxer import Demuxer, video_stream
+from tasks.decoding.images import grey_to_rgb, levels_of_values
 from tasks.decoding.resampling import Span, is_within, packets_for, resample
 
 _HIGH_DEPTH_GREY = ("gray14", "gray16", "grayf32")
@@ -48,80 +53,80 @@ _MIN_SKIPPING_RATE = 10.0  # frames per second, from which the reference frames 
 _ASPECT_TOLERANCE = 0.02  # 854x480 and 640x360 are both 16:9
 
 
-class VideoReader:
-    """A video that is open inside a ``with`` block. ``name`` is used in messages.
+@dataclass(frozen=True, kw_only=True)
+class Source:
+    """A file that is read as a clip.
 
-    ``index`` selects a stream other than the one that players show. ``stated_rate`` replaces the file's times.
-
-    Entering the block and every method may raise FootageError: "not_video", "no_video_stream", "too_large" or
-    "corrupt". Damage may be detected only after some frames were yielded.
+    Attributes:
+        name: For messages.
+        index: Selects a video stream other than the one that players show.
+        stated_rate: Replaces the file's times.
+        on_progress: Called with the count and time of the frames decoded so far, including dropped ones.
     """
 
-    def __init__(
-        self,
-        file: BinaryIO,
-        name: str,
-        limits: DecodeLimits,
-        board: Checkerboard | None = None,
-        *,
-        stated_rate: float | None = None,
-        index: int | None = None,
-    ) -> None:
-        self._stated_rate = stated_rate
-        self._index = index
-        self._file = file
-        self._board = board or Checkerboard()
-        self._name = name
-        self._limits = limits
-        self._resources = ExitStack()
+    file: BinaryIO
+    name: str
+    limits: DecodeLimits
+    board: Checkerboard
+    index: int | None
+    stated_rate: float | None
+    on_progress: Callable[[int, float], None]
 
-    def __enter__(self) -> VideoReader:
-        self._open()
-        return self
+    def count_frame(self, number: int, seconds: float) -> None:
+        """Report a decoded frame. Raises FootageError if the clip is too long."""
+        self.limits.check_length(number, seconds, self.name)
+        self.on_progress(number, seconds)
+
+
+class VideoReader:
+    """An open video. It needs no closing, because the process ends with its job.
+
+    The constructor and every method may raise FootageError: "not_video", "no_video_stream", "too_large" or "corrupt".
+    Damage may be detected only after some frames were yielded.
+    """
+
+    def __init__(self, source: Source) -> None:
+        self._source = source
+        with _as_footage_error(source.name):
+            self._open()
 
     def _open(self) -> None:
-        """Open the file, or rewind it."""
-        self._resources.close()
-        with _as_footage_error(self._name):
-            self._demuxer = Demuxer(self._file, self._name)
-            self._container = self._resources.enter_context(self._demuxer.container)
-            self._stream = self._video_stream()
-            self._decoder = self._video_decoder()
-            self._declared_rate = self._demuxer.frame_rate(self._stream)
-            assumed = self._limits.assumed_frame_rate if self._demuxer.is_raw else DEFAULT_FRAME_RATE
-            self._rate = self._stated_rate or self._declared_rate or assumed
-            self._has_timestamps = self._demuxer.has_timestamps(self._stream) and not self._stated_rate
+        source = self._source
+        self._demuxer = Demuxer(source.file, source.name)
+        self._container = self._demuxer.container
+        self._stream = video_stream(self._container, source.name, source.index)
+        source.limits.check_frame_size(self._stream.codec_context.width, self._stream.codec_context.height, source.name)
+        self._decoder = _video_decoder(self._stream, source.limits)
+        self._declared_rate = self._demuxer.frame_rate(self._stream)
+        assumed = source.limits.assumed_frame_rate if self._demuxer.is_raw else DEFAULT_FRAME_RATE
+        self._rate = source.stated_rate or self._declared_rate or assumed
+        self._has_timestamps = self._demuxer.has_timestamps(self._stream) and not source.stated_rate
 
-    def __exit__(self, *exception: object) -> None:
-        self._resources.close()
+    def _rewind(self) -> None:
+        self._container.close()
+        self._open()
 
     def frames(
-        self,
-        fps: float | None,
-        *,
-        on_decoded: Callable[[int, float], None] | None = None,
-        spans: Sequence[Span] = (),
-        thumbnail_side: int | None = None,
+        self, fps: float | None, spans: Sequence[Span], thumbnail_side: int | None
     ) -> Iterator[tuple[float, NDArray[np.uint8], bool]]:
         """Yield (seconds since the first frame, RGB uint8 [H, W, 3], whether the frame is damaged).
 
         Args:
             fps: Target frame rate for ``resample``; None keeps all frames.
-            on_decoded: Called with the count and time of every decoded frame, including dropped ones.
             spans: If any are given, only their frames are yielded, and little else is decoded.
             thumbnail_side: Allows rough frames of this longer side, near the times that ``fps`` asks for.
         """
-        with _as_footage_error(self._name):
-            levels = self._levels(on_decoded)
-            uses_alpha = self._uses_alpha(on_decoded)
+        with _as_footage_error(self._source.name):
+            levels = self._levels()
+            uses_alpha = self._uses_alpha()
             side = thumbnail_side if levels is None and not uses_alpha else None
             if side and self._has_timestamps and self._rate >= _MIN_SKIPPING_RATE:
                 self._decoder.skip_frame = "NONREF"
-            timed = self._timed(on_decoded, spans)
+            timed = self._timed(spans)
             frames = ((each.seconds, each) for each in (timed if side else deinterlaced(timed)))
-            converter = _Converter(self._stream.codec_context, levels, self._board if uses_alpha else None)
+            converter = _Converter(self._stream.codec_context, levels, self._source.board if uses_alpha else None)
             for seconds, each in frames if fps is None else resample(frames, fps):
-                self._limits.check_frame_size(each.frame.width, each.frame.height, self._name)
+                self._source.limits.check_frame_size(each.frame.width, each.frame.height, self._source.name)
                 if not spans or is_within(seconds, spans):
                     image = converter.to_thumbnail(each.frame, side) if side else converter.to_upright_rgb(each.frame)
                     yield seconds, image, each.is_damaged
@@ -130,23 +135,21 @@ class VideoReader:
 
     def audio(self, track: int) -> Iterator[AudioChunk]:
         """Yield the chunks of an audio track, as ``decode_audio`` does."""
-        with _as_footage_error(self._name):
-            start = float((next(self._timed(None)).frame.pts or 0) * self._stream.time_base)
-            self._open()
+        with _as_footage_error(self._source.name):
+            start = float((next(self._timed()).frame.pts or 0) * self._stream.time_base)
+            self._rewind()
             packets = self._demuxer.packets(audio_streams(self._container)[track], 1 / self._rate)
             yield from decode_audio(packets, start)
 
-    def _levels(self, on_decoded: Callable[[int, float], None] | None) -> Levels | None:
+    def _levels(self) -> Levels | None:
         """Return the value range over all frames of high-bit-depth greyscale video; None for other videos."""
         if not str(self._stream.codec_context.pix_fmt).startswith(_HIGH_DEPTH_GREY):
             return None
-        levels: Levels | None = None
-        for each in self._timed(on_decoded):
-            levels = common_levels(levels, levels_of_values(each.frame.to_ndarray()))
-        self._open()
+        levels = common_levels(levels_of_values(each.frame.to_ndarray()) for each in self._timed())
+        self._rewind()
         return levels
 
-    def _uses_alpha(self, on_decoded: Callable[[int, float], None] | None) -> bool:
+    def _uses_alpha(self) -> bool:
         """Return whether the video has an alpha channel that is not zero throughout.
 
         Screen recorders write 32-bit pixels with an unused, zero fourth byte. That is not transparency.
@@ -154,33 +157,33 @@ class VideoReader:
         declared = self._stream.codec_context
         if self._decoder is declared and not (declared.format and _has_alpha(declared.format)):
             return False
-        is_used = any(_alpha(each.frame).any() for each in self._timed(on_decoded))
-        self._open()
+        is_used = any(_alpha(each.frame).any() for each in self._timed())
+        self._rewind()
         return is_used
 
     def header_with_first_frame(self) -> VideoInfo:
         """Return the video's properties. Decodes the first frame, which carries the rotation."""
-        with _as_footage_error(self._name):
+        with _as_footage_error(self._source.name):
             num_frames = self._demuxer.count_frames(self._stream)
             is_raw = self._demuxer.is_raw
             if is_raw:
-                self._open()
+                self._rewind()
             stream = self._stream
-            first = next(self._timed(None))
+            first = next(self._timed())
             converter = _Converter(stream.codec_context)
             height, width, _ = converter.to_upright_rgb(first.frame).shape
         aspect = float(stream.sample_aspect_ratio or 1)
         seconds = self._demuxer.declared_seconds(stream)
-        if self._stated_rate and seconds:
-            seconds *= (self._declared_rate or DEFAULT_FRAME_RATE) / self._stated_rate
+        if self._source.stated_rate and seconds:
+            seconds *= (self._declared_rate or DEFAULT_FRAME_RATE) / self._source.stated_rate
         tagged = (stream, self._container, *self._container.streams)
         return VideoInfo(
             width=width,
             height=height,
             num_frames=num_frames,
-            frame_rate=self._rate if is_raw or self._stated_rate else self._declared_rate,
+            frame_rate=self._rate if is_raw or self._source.stated_rate else self._declared_rate,
             duration_seconds=seconds,
-            is_rate_assumed=bool(self._stated_rate) or (is_raw and self._declared_rate is None),
+            is_rate_assumed=bool(self._source.stated_rate) or (is_raw and self._declared_rate is None),
             pixel_aspect=1 / aspect if converter.is_transposed else aspect,
             may_jump=self._demuxer.may_jump,
             num_audio_tracks=len(audio_streams(self._container)),
@@ -200,80 +203,53 @@ class VideoReader:
                     break
         return [index for index in others if counts[index] > 1]
 
-    def _video_stream(self) -> Any:
-        """Return the selected video stream, or that which players show: the default one, else the largest.
-
-        Cover art does not count, and a stream that ffmpeg can not decode comes last.
-        """
-        flags = av.stream.Disposition
-        streams = [stream for stream in self._container.streams.video if not stream.disposition & flags.attached_pic]
-        if not streams:
-            kinds = {"cover art" if stream.type == "video" else stream.type for stream in self._container.streams}
-            others = ", ".join(sorted(kinds)) or "no streams"
-            raise FootageError("no_video_stream", f"{self._name} holds {others}; expected a video stream")
-
-        if self._index is not None:
-            indices = ", ".join(str(stream.index) for stream in streams)
-            if not (streams := [stream for stream in streams if stream.index == self._index]):
-                got = f"{self._name} has no video stream {self._index}"
-                raise FootageError("no_video_stream", f"{got}; expected one of {indices}")
-
-        stream = max(streams, key=playing_rank)  # the first of equals
-        if stream.codec_context is None:
-            raise FootageError("no_video_stream", f"{self._name} has a codec that ffmpeg does not know")
-        self._limits.check_frame_size(stream.codec_context.width, stream.codec_context.height, self._name)
-        return stream
-
-    def _video_decoder(self) -> Any:
-        decoder = self._stream.codec_context
-        if _tag(self._stream, "alpha_mode") == "1" and decoder.name in _ALPHA_DECODERS:
-            decoder = av.CodecContext.create(_ALPHA_DECODERS[decoder.name], "r")
-        decoder.thread_count = self._limits.threads
-        decoder.options = {"max_pixels": str(self._limits.max_frame_pixels)}  # the size may change in mid-stream
-        return decoder
-
-    def _timed(
-        self, on_decoded: Callable[[int, float], None] | None, spans: Sequence[Span] = ()
-    ) -> Iterator[DecodedFrame]:
+    def _timed(self, spans: Sequence[Span] = ()) -> Iterator[DecodedFrame]:
         """Yield frames with non-decreasing times. Missing timestamps are derived from the frame rate."""
         stream = self._stream
         demuxer = self._demuxer
         rate = self._rate
-        self._limits.check_length(stream.frames, demuxer.declared_seconds(stream) or 0.0, self._name)
-        has_timestamps = self._has_timestamps
+        self._source.limits.check_length(stream.frames, demuxer.declared_seconds(stream) or 0.0, self._source.name)
         start: float | None = None
         previous = -1.0 / rate
         number = 0
 
         def seconds_of(packet: Any) -> float | None:
-            if on_decoded is not None:
-                on_decoded(number, previous)  # skipping hours of packets is no stall
+            self._source.on_progress(number, previous)  # skipping hours of packets is no stall
             return None if start is None or packet.pts is None else float(packet.pts * stream.time_base) - start
 
         packets = demuxer.packets(stream, 1 / rate)
-        if spans and has_timestamps:
+        if spans and self._has_timestamps:
             packets = packets_for(packets, spans, seconds_of)
-        decoded = decoded_frames(packets, stream, self._decoder, self._name)
+        decoded = decoded_frames(packets, stream, self._decoder, self._source.name)
         decoded = with_damaged_end(decoded) if demuxer.is_cut_off else decoded
         for number, (frame, is_damaged) in enumerate(decoded, start=1):
-            if frame.pts is None or not has_timestamps:
+            if frame.pts is None or not self._has_timestamps:
                 seconds = previous + 1.0 / rate
             else:
                 position = float(frame.pts * stream.time_base)
                 start = position if start is None else start
                 seconds = position - start
             previous = max(seconds, previous, 0.0)
-            self._limits.check_length(number, previous, self._name)
-            if on_decoded is not None:
-                on_decoded(number, previous)
+            self._source.count_frame(number, previous)
             yield DecodedFrame(previous, frame, is_damaged)
 
 
-def playing_rank(stream: Any) -> tuple[bool, bool, int]:
-    """Return a key that is largest for the video stream that players show."""
-    codec = stream.codec_context
-    num_pixels = codec.width * codec.height if codec else 0
-    return codec is not None, bool(stream.disposition & av.stream.Disposition.default), num_pixels
+def _video_decoder(stream: Any, limits: DecodeLimits) -> Any:
+    decoder = stream.codec_context
+    if _tag(stream, "alpha_mode") == "1" and decoder.name in _ALPHA_DECODERS:
+        decoder = av.CodecContext.create(_ALPHA_DECODERS[decoder.name], "r")
+    decoder.thread_count = limits.threads
+    decoder.options = {"max_pixels": str(limits.max_frame_pixels)}  # the size may change in mid-stream
+    return decoder
+
+
+def display_matrix(frame: Any) -> tuple[int, ...]:
+    """Return the matrix by which players rotate a frame; empty if it has none.
+
+    Read it once per video: a frame and its side data form a reference cycle that lives until garbage collection.
+    """
+    matrix = frame.side_data.get(SideDataType.DISPLAYMATRIX)
+    return () if matrix is None else struct.unpack("=9i", bytes(matrix))
 
 
 def apply_display_matrix(image: NDArray[np.uint8], matrix: tuple[int, ...]) -> NDArray[np.uint8]:
@@ -313,12 +289,12 @@ class _Converter:
         self._pixel_aspects: dict[tuple[int, int], float] = {}  # by (width, height), in order of appearance
         self._scaler = VideoReformatter()
         self._thumbnail_size: tuple[int, int] | None = None
-        self._matrix: tuple[int, ...] | None = None
+        self._matrix: tuple[int, ...] = ()
 
     @property
     def is_transposed(self) -> bool:
         """Whether the display matrix swaps rows and columns."""
-        return self._matrix is not None and _swaps_sides(self._matrix)
+        return bool(self._matrix) and _swaps_sides(self._matrix)
 
     def to_thumbnail(self, frame: Any, side: int) -> NDArray[np.uint8]:
         """Return a small RGB image [h, w, 3] quickly: neither rotated nor in accurate colours."""
@@ -330,9 +306,7 @@ class _Converter:
     def to_upright_rgb(self, frame: Any) -> NDArray[np.uint8]:
         """Return a decoded frame as uint8 [H, W, 3], possibly a non-contiguous view."""
         if not self._pixel_aspects:
-            # Read once: a frame and its side data form a reference cycle that lives until garbage collection.
-            matrix = frame.side_data.get(SideDataType.DISPLAYMATRIX)
-            self._matrix = None if matrix is None else struct.unpack("=9i", bytes(matrix))
+            self._matrix = display_matrix(frame)
         size = frame.width, frame.height
         # The codec runs a few frames ahead, so its aspect ratio is only reliable on the first frame of a size.
         pixel_aspect = self._pixel_aspects.setdefault(size, float(self._codec.sample_aspect_ratio or 1))
@@ -345,7 +319,7 @@ class _Converter:
         first_size, first_aspect = next(iter(self._pixel_aspects.items()))
         if size != first_size:
             image = _letterboxed(image, first_size, pixel_aspect / first_aspect)
-        return image if self._matrix is None else apply_display_matrix(image, self._matrix)
+        return apply_display_matrix(image, self._matrix) if self._matrix else image
 
 
 def _letterboxed(image: NDArray[np.uint8], size: tuple[int, int], pixel_aspect: float) -> NDArray[np.uint8]:

@@ -1,7 +1,4 @@
-"""Footage: discover clips in files and folders, hash them, read their frames and audio, and split them into shots.
-
-``rendering`` generates synthetic footage with exact ground-truth masks and optical flow.
-"""
+"""Footage: discover clips in files and folders, hash them, read their frames and audio, and split them into shots."""
 
 from tasks.footage.discovery import discover
 

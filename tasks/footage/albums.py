@@ -1,4 +1,7 @@
-"""Tells a folder of unrelated photos from the frames of a video, a burst or a time lapse."""
+"""Tells a folder of unrelated photos from the frames of a video, a burst or a time lapse.
+
+The images are divided into runs of one scene, whose number and lengths decide.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +14,13 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from tasks.base.errors import FootageError
-from tasks.footage.discovery import Discovery, count_extensions
+from tasks.footage.discovery import Discovery, count_extensions, find_stacks
 from tasks.footage.files import base_name, list_images
+from tasks.footage.images import DecodedFile, ImageDecoder
 from tasks.footage.names import clip_names
 from tasks.footage.parts import range_of, range_uri, whole_uri
 from tasks.footage.search import FootageItem, is_davis_sequence
 from tasks.footage.shots import show_same_scene
-from tasks.footage.stacks import ImageInspector, Thumbnail, find_stacks
-
-# Divides the images of a folder into runs of one scene, and decides whether they are frames or photos.
 
 MIN_CLIP_IMAGES = 13
 """A shorter run among photos is a few shots of one subject."""
@@ -28,6 +29,10 @@ _MAX_SHOTS = 6  # people take a subject several times
 _MAX_PHOTO_FRACTION = 0.02  # of the frames of a clip, which may have title cards and blurred pans
 _NUM_RECENT_SCENES = 3
 _MAX_COMPARED_IMAGES = 1000  # of a longer folder, only about as many are decoded while its scene stays the same
+_SIDE_PX = 128
+_NUMBER = re.compile(r"\d+")
+_NUM_SAMPLED_PAIRS = 12
+_MIN_NEW_TO_SKIP = 0.51  # of the sampled pairs, that begin a new scene; with fewer, an ingest still finds motion
 
 
 class Run(NamedTuple):
@@ -41,7 +46,7 @@ class Run(NamedTuple):
     size: tuple[int, ...] | None
 
 
-def find_runs(thumbnail: Callable[[int], Thumbnail | None], num_images: int) -> list[Run]:
+def find_runs(thumbnail: Callable[[int], DecodedFile | None], num_images: int) -> list[Run]:
     """Return the runs in order. A scene may return, as a trail camera's does by day and by night."""
     stride = min(1 + num_images // _MAX_COMPARED_IMAGES, MIN_CLIP_IMAGES)
 
@@ -60,7 +65,7 @@ def find_runs(thumbnail: Callable[[int], Thumbnail | None], num_images: int) -> 
         yield num_images
 
     runs = list[Run]()
-    recent = dict[int, Thumbnail]()  # the latest image of each scene, the most recent last
+    recent = dict[int, DecodedFile]()  # the latest image of each scene, the most recent last
     for start, stop in pairwise(edges()) if num_images else ():
         first, last = thumbnail(start), thumbnail(stop - 1)
         if first is None or last is None:
@@ -87,18 +92,10 @@ def are_frames(runs: Sequence[Run]) -> bool:
     return sum(photos) <= _MAX_PHOTO_FRACTION * counts.total()
 
 
-def _are_alike(first: Thumbnail | None, second: Thumbnail | None) -> bool:
+def _are_alike(first: DecodedFile | None, second: DecodedFile | None) -> bool:
     if first is None or second is None:
         return False
     return first.size == second.size and show_same_scene(first.image, second.image)
-
-
-# Tells a folder of unrelated photos from the frames of a video, a burst or a time lapse.
-
-_SIDE_PX = 128
-_NUMBER = re.compile(r"\d+")
-_NUM_SAMPLED_PAIRS = 12
-_MIN_NEW_TO_SKIP = 0.51  # of the sampled pairs, that begin a new scene; with fewer, an ingest still finds motion
 
 
 def find_albums(items: Iterable[FootageItem]) -> set[str]:
@@ -106,8 +103,8 @@ def find_albums(items: Iterable[FootageItem]) -> set[str]:
 
     A folder that cannot be read, or has one image, is no album, so that decoding it reports the reason.
     """
-    with ImageInspector() as inspector:
-        return {item.uri for item in filter(_may_be_album, items) if _has_new_scenes(item, inspector)}
+    with ImageDecoder() as decoder:
+        return {item.uri for item in filter(_may_be_album, items) if _has_new_scenes(item, decoder)}
 
 
 def split_albums(found: Discovery) -> Discovery:
@@ -116,21 +113,21 @@ def split_albums(found: Discovery) -> Discovery:
     A long run of similar images among them is one clip. The hint names the images that are one clip.
     """
     items = list[FootageItem]()
-    with ImageInspector() as inspector:
+    with ImageDecoder() as decoder:
         for item in found.items:
-            items += _split(item, inspector) if _may_be_album(item) else [item]
-        for folder, (images, within) in found._beside_videos.items():
-            items += _beside_videos(FootageItem(uri=folder, clip="", kind="frames", within=within), images, inspector)
+            items += _split(item, decoder) if _may_be_album(item) else [item]
+        for folder, (images, within) in found.beside_videos.items():
+            items += _beside_videos(FootageItem(uri=folder, clip="", kind="frames", within=within), images, decoder)
     unique = {item.uri: item for item in items}
     names = clip_names(unique)
-    beside = count_extensions(uri for images, _ in found._beside_videos.values() for uri in images)
+    beside = count_extensions(uri for images, _ in found.beside_videos.values() for uri in images)
     sequences = [uri for uri, item in unique.items() if item.kind == "frames" and not is_davis_sequence(uri)]
     return replace(
         found,
         items=tuple(replace(item, clip=names[uri]) for uri, item in unique.items()),
         ignored_files=dict(Counter(found.ignored_files) - Counter(beside)),
         hint=found.hint or _sequence_hint(sequences),
-        _beside_videos={},
+        beside_videos={},
     )
 
 
@@ -159,30 +156,30 @@ def _photos(images: Sequence[str], within: str | None) -> list[FootageItem]:
     return [FootageItem(uri=uri, clip="", kind="video" if uri in stacks else "image", within=within) for uri in images]
 
 
-def _split(folder: FootageItem, inspector: ImageInspector) -> list[FootageItem]:
+def _split(folder: FootageItem, decoder: ImageDecoder) -> list[FootageItem]:
     images = _images_of(folder)
     if len(images) == 1 or _are_unnumbered(images):
         return _photos(images, folder.within)
-    runs = _runs(images, folder.within, inspector)
+    runs = _runs(images, folder.within, decoder)
     return [folder] if are_frames(runs) else _clips(folder, images, runs)
 
 
-def _beside_videos(folder: FootageItem, photos: Sequence[str], inspector: ImageInspector) -> Iterator[FootageItem]:
+def _beside_videos(folder: FootageItem, photos: Sequence[str], decoder: ImageDecoder) -> Iterator[FootageItem]:
     if len(photos) < MIN_CLIP_IMAGES or _are_unnumbered(photos) or not (listed := _images_of(folder)):
         yield from _photos(photos, folder.within)
         return
     for is_photo, group in groupby(listed, set(photos).__contains__):  # a range must not include a video's thumbnail
         if is_photo:
             images = list(group)
-            yield from _clips(folder, images, _runs(images, folder.within, inspector))
+            yield from _clips(folder, images, _runs(images, folder.within, decoder))
 
 
 def _are_unnumbered(images: Sequence[str]) -> bool:
     return 2 * sum(not _NUMBER.search(base_name(uri)) for uri in images) > len(images)
 
 
-def _runs(images: Sequence[str], within: str | None, inspector: ImageInspector) -> list[Run]:
-    return find_runs(lru_cache(64)(lambda at: inspector.thumbnail(images[at], within, _SIDE_PX)), len(images))
+def _runs(images: Sequence[str], within: str | None, decoder: ImageDecoder) -> list[Run]:
+    return find_runs(lru_cache(64)(lambda at: decoder.thumbnail(images[at], within, _SIDE_PX)), len(images))
 
 
 def _clips(folder: FootageItem, images: Sequence[str], runs: Sequence[Run]) -> list[FootageItem]:
@@ -197,14 +194,14 @@ def _clips(folder: FootageItem, images: Sequence[str], runs: Sequence[Run]) -> l
     return items
 
 
-def _has_new_scenes(folder: FootageItem, inspector: ImageInspector) -> bool:
+def _has_new_scenes(folder: FootageItem, decoder: ImageDecoder) -> bool:
     """Compare neighbours at even steps across the folder. A scene that returns is not new."""
     images = _images_of(folder)
     if len(images) < 2:
         return False
     later = {1 + (len(images) - 2) * pair // (_NUM_SAMPLED_PAIRS - 1) for pair in range(_NUM_SAMPLED_PAIRS)}
     sampled = sorted(later | {at - 1 for at in later})
-    runs = _runs([images[at] for at in sampled], folder.within, inspector)
+    runs = _runs([images[at] for at in sampled], folder.within, decoder)
     first_images = {sampled[run.positions[0]] for run in runs if run.scene == run.positions[0]}
     return len(first_images & later) >= _MIN_NEW_TO_SKIP * len(later)
 

@@ -24,9 +24,9 @@ from numpy.typing import NDArray
 from PIL import Image, ImageSequence
 
 from tasks.base.errors import InputError
+from tasks.base.limits import IMAGE_FRAME_RATE
 from tasks.base.settings import Settings
-from tasks.decoding.checkerboard import Checkerboard
-from tasks.footage.frames import FOLDER_FRAME_RATE
+from tasks.decoding.colours import Checkerboard
 
 Pixels = NDArray[np.uint8]
 
@@ -47,7 +47,7 @@ class MemoryFootage:
     """
 
     def __init__(self, source: Any, fps: float | None = None) -> None:
-        self.fps = FOLDER_FRAME_RATE if fps is None else fps
+        self.fps = IMAGE_FRAME_RATE if fps is None else fps
         check_frame_rate(self.fps)
         if isinstance(source, list | tuple | np.ndarray) or _is_tensor(source):
             deque(self._validated(source), maxlen=0)
@@ -100,7 +100,7 @@ class MemoryFootage:
             name = f"frame {index} of source"
             pixels = _to_uint8(_channels_last(_to_array(frame, name), name), name)
             first = first or pixels.shape
-            (height, width, channels) = first
+            height, width, channels = first
             if pixels.shape[:2] != (height, width):
                 got = f"{pixels.shape[1]}x{pixels.shape[0]}"
                 raise InputError(f"{name} is {got}, but frame 0 is {width}x{height}: resize the frames to one size")

@@ -21,9 +21,13 @@ A frame folder below ``JPEGImages`` has its annotations, if any, at the same rel
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import pairwise
+
+import numpy as np
 
 from tasks.base.credentials import conceal
 from tasks.base.errors import (
@@ -35,10 +39,10 @@ from tasks.base.errors import (
     describe_unavailable,
 )
 from tasks.base.settings import Settings
-from tasks.footage.files import IMAGE_EXTENSIONS, extension
+from tasks.footage.files import IMAGE_EXTENSIONS, base_name, extension, natural_key
+from tasks.footage.images import ImageDecoder
 from tasks.footage.names import clip_names
 from tasks.footage.search import FootageItem, Search, is_stream
-from tasks.footage.stacks import find_stacks, folder_of_frames
 
 _logger = logging.getLogger(__name__)
 
@@ -46,6 +50,13 @@ _EXPECTED = (
     "videos (.3gp, .avi, .mkv, .mov, .mp4, .mts, .webm and others), folders of videos, folders of frames "
     f"({', '.join(sorted(IMAGE_EXTENSIONS))}), a DAVIS root, a glob or an fsspec URI"
 )
+_STACK_EXTENSIONS = frozenset({".avif", ".webp", ".png", ".tif", ".tiff"})
+_MIN_FRAMES = 3  # consecutively numbered files that may be frames of one video
+_MAX_FRAME_DIFFERENCE = 16.0  # mean absolute difference of adjacent frames, of 255; separate photographs differ more
+_SMALL_SIDE = 32
+
+File = tuple[str, str | None]
+"""A URI, and the folder that its links must stay in."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,29 +75,27 @@ class Discovery:
     rejections: tuple[Rejection, ...] = ()
     ignored_files: Mapping[str, int] = field(default_factory=dict)
     hint: str | None = None
-    _beside_videos: Mapping[str, tuple[Sequence[str], str | None]] = field(default_factory=dict)
+    beside_videos: Mapping[str, tuple[Sequence[str], str | None]] = field(default_factory=dict)
     """The photos beside videos by folder, with where their links must stay."""
 
 
-def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclude: Sequence[str] = ()) -> Discovery:
+def discover(sources: Sequence[str], *, exclude: Sequence[str] = ()) -> Discovery:
     """Find the clips in ``sources``. A clip that is named several times is returned once.
 
-    Missing sources, subfolders that cannot be listed, devices, pipes and sockets become rejections.
+    Missing sources, subfolders that cannot be listed, devices, pipes and sockets become rejections. So do symbolic
+    links that point outside their source, unless the settings allow them. A source may be a link itself.
 
     Args:
         sources: Paths, globs or URIs.
-        follow_links: Whether symbolic links in a folder may point outside the source; None uses the settings. A source
-            may always be a link itself.
         exclude: Globs of the files and folders that a search skips, such as ``*_small.mp4`` or ``2024/drafts``.
 
     Raises:
         InputError: No source contains a clip.
         TransientStorageError: No clip was found, and a source is temporarily unreachable.
     """
-    follow_links = Settings().decode.follow_links if follow_links is None else follow_links
     if not sources:
         raise InputError("no sources given: expected videos, folders, globs or URIs")
-    search = Search(follow_links, exclude)
+    search = Search(Settings().decode.follow_links, exclude)
     for source in (conceal(str(each)) for each in sources):
         try:
             search.scan(source)
@@ -110,19 +119,50 @@ def discover(sources: Sequence[str], *, follow_links: bool | None = None, exclud
     )
     hint = _hint(images) if len(images) == len(items) else None
     beside = search.beside_videos
-    return Discovery(items=items, rejections=rejections, ignored_files=ignored_files, hint=hint, _beside_videos=beside)
+    return Discovery(items=items, rejections=rejections, ignored_files=ignored_files, hint=hint, beside_videos=beside)
 
 
-def _hint(images: Sequence[tuple[str, str | None]]) -> str | None:
+def find_stacks(files: Iterable[File]) -> set[str]:
+    """Return the URIs of multi-frame image files: animations and TIFF stacks."""
+    with ImageDecoder() as decoder:
+        return {uri for uri, within in files if extension(uri) in _STACK_EXTENSIONS and decoder.count(uri, within) > 1}
+
+
+def _hint(images: Sequence[File]) -> str | None:
     """Return ``Discovery.hint``. It is also logged right away, because segmenting every image separately is slow."""
-    if (folder := folder_of_frames(images)) is None:
+    if not _are_consecutive_frames(sorted(images, key=lambda file: natural_key(file[0]))):
         return None
     hint = (
         f"these {len(images)} images look like frames of one video, but each is treated separately: "
-        f"name their folder, {folder}, to process them as one clip"
+        f"name their folder, {_folder(images[0][0])}, to process them as one clip"
     )
     _logger.warning(hint)
     return hint
+
+
+def _are_consecutive_frames(files: Sequence[File]) -> bool:
+    """Return whether image files are numbered consecutively in one folder, and the first two are similar."""
+    if len(files) < _MIN_FRAMES or not all(_follows(a, b) for (a, _), (b, _) in pairwise(files)):
+        return False
+    with ImageDecoder() as decoder:
+        first, second = (decoder.thumbnail(uri, within, _SMALL_SIDE) for uri, within in files[:2])
+    if first is None or second is None or first.size != second.size:
+        return False
+    return bool(np.abs(first.image.astype(int) - second.image).mean() < _MAX_FRAME_DIFFERENCE)
+
+
+def _folder(uri: str) -> str:
+    return uri.rpartition("/")[0]
+
+
+def _follows(first: str, second: str) -> bool:
+    """Return whether two URIs are equal but for their last number, which is one higher in the second."""
+    parts = [re.fullmatch(r"(.*?)(\d+)(\D*)", base_name(uri)) for uri in (first, second)]
+    if parts[0] is None or parts[1] is None or _folder(first) != _folder(second):
+        return False
+    head, number, tail = parts[0].groups()
+    other_head, other_number, other_tail = parts[1].groups()
+    return (head, tail) == (other_head, other_tail) and int(other_number) == int(number) + 1
 
 
 def count_extensions(uris: Iterable[str]) -> dict[str, int]:

@@ -9,7 +9,7 @@ import os
 import re
 import stat
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain, takewhile
 from pathlib import Path
@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import glob_translate
 
-from tasks.base.errors import FootageError, Rejection, printable
+from tasks.base.errors import FootageError, Rejection, RejectionReason, printable
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.raw_streams import RAW_EXTENSIONS
 from tasks.footage.parts import range_of, whole_uri
@@ -92,21 +92,27 @@ def child_uri(uri: str, path: str, filesystem: Any = None) -> str:
     return path if "file" in protocols else str(filesystem.unstrip_protocol(path))
 
 
-def unreadable(uri: str, error: Exception, action: str = "read") -> FootageError:
-    """Return the rejection for a file system error: "unavailable" if it is transient, otherwise "not_found".
+@contextmanager
+def reading(uri: str, action: str = "read") -> Iterator[None]:
+    """Turn a file system error into a FootageError: "unavailable" if it is transient, otherwise "not_found".
 
-    Callers catch every ``Exception``, because file systems have their own types (botocore's, aiohttp's) and a missing
-    archive member is a KeyError.
+    Every ``Exception`` counts, because file systems have their own types (botocore's, aiohttp's) and a missing archive
+    member is a KeyError.
     """
-    is_transient_error = is_transient(error) or is_folder_missing(error)
-    return FootageError("unavailable" if is_transient_error else "not_found", f"can not {action} {uri}: {error}")
+    try:
+        yield
+    except FootageError:
+        raise
+    except Exception as error:
+        reason: RejectionReason = "unavailable" if is_transient(error) or is_folder_missing(error) else "not_found"
+        raise FootageError(reason, f"can not {action} {uri}: {error}") from error
 
 
 def list_folder(uri: str, within: str | None = None) -> FolderListing:
     """List one folder.
 
     Rejects links that point outside ``within`` (None allows any target), names that are not valid UTF-8, and pipes,
-    devices and sockets, which could block a reader forever. Raises FootageError: as ``unreadable`` if the folder cannot
+    devices and sockets, which could block a reader forever. Raises FootageError: as ``reading`` if the folder cannot
     be listed, "forbidden" if it is itself outside ``within``.
     """
     entries = sorted(_entries(uri, within), key=lambda entry: natural_key(entry[0]))
@@ -119,18 +125,14 @@ def list_folder(uri: str, within: str | None = None) -> FolderListing:
 
 def _entries(uri: str, within: str | None) -> Iterator[tuple[str, str | Rejection]]:
     """Yield the URI of each non-hidden entry of a folder, with its kind or its rejection."""
-    try:
+    with reading(uri, "list"):
         filesystem, path = fsspec_view(uri)
-        if _is_local(filesystem) and (why := _why_outside(os.path.realpath(path), uri, within)):
+        if isinstance(filesystem, LocalFileSystem) and (why := _why_outside(os.path.realpath(path), uri, within)):
             raise FootageError("forbidden", why)
         for entry in filesystem.ls(path, detail=True):
             child = child_uri(uri, str(entry["name"]).rstrip("/"), filesystem)
             if not base_name(child).startswith(".") and str(entry["name"]).strip("/") != path.strip("/"):
                 yield child, _kind_of(child, entry, filesystem, within)
-    except FootageError:
-        raise
-    except Exception as error:
-        raise unreadable(uri, error, "list") from error
 
 
 def _kind_of(uri: str, entry: Mapping[str, Any], filesystem: Any, within: str | None) -> str | Rejection:
@@ -139,7 +141,7 @@ def _kind_of(uri: str, entry: Mapping[str, Any], filesystem: Any, within: str | 
     ending = extension(uri)
     if not is_folder and ending not in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS:
         return "other"
-    if why := _why_forbidden(uri, entry, within, is_local=_is_local(filesystem)):
+    if why := _why_forbidden(uri, entry, within, is_local=isinstance(filesystem, LocalFileSystem)):
         return Rejection(source=storable(uri), reason="forbidden", detail=printable(why))
     return "folder" if is_folder else "video" if ending in VIDEO_EXTENSIONS else "image"
 
@@ -150,7 +152,8 @@ def list_matches(pattern: str) -> Sequence[tuple[str, bool]]:
     The matches equal those of fsspec's ``glob``, but that reports a store that denies listing as empty.
     """
     filesystem, path = fsspec_view(pattern)
-    closed = [PermissionError] if _is_local(filesystem) else []  # skip ``lost+found``, but report a store's denial
+    # Skip a local ``lost+found``, but report a store's denial.
+    closed = [PermissionError] if isinstance(filesystem, LocalFileSystem) else []
     is_match = re.compile(glob_translate(path)).match
     slash = "/" if path.endswith("/**") else ""
 
@@ -199,18 +202,14 @@ def _is_in_range(image: str, folder: str) -> bool:
 def open_footage(uri: str, within: str | None = None) -> BinaryIO:
     """Open a file for reading.
 
-    Raises FootageError: as ``unreadable`` if it cannot be opened, "forbidden" if it is not a regular file or is outside
+    Raises FootageError: as ``reading`` if it cannot be opened, "forbidden" if it is not a regular file or is outside
     ``within``. Both are checked on the open descriptor, so the file cannot be swapped between check and use.
     """
-    try:
+    with reading(uri, "open"):
         filesystem, path = fsspec_view(whole_uri(uri))
-        if _is_local(filesystem):
+        if isinstance(filesystem, LocalFileSystem):
             return _open_local(path, within)
         stream: BinaryIO = filesystem.open(path, "rb")
-    except FootageError:
-        raise
-    except Exception as error:
-        raise unreadable(uri, error, "open") from error
     _FILESYSTEMS[stream] = filesystem, path
     return stream
 
@@ -277,7 +276,3 @@ def _why_outside(real: str, uri: str, within: str | None) -> str | None:
         f"{uri} leads to {real}, out of {within}; expected footage inside that folder. "
         "If you trust its links, set GWM_DECODE_FOLLOW_LINKS=true"
     )
-
-
-def _is_local(filesystem: Any) -> bool:
-    return isinstance(filesystem, LocalFileSystem)

@@ -3,20 +3,20 @@
 Only a few frames are in memory at a time. Footage is untrusted, so each clip is decoded in its own sandboxed process
 (``tasks/decoding``). This module lists folders, reads files, and pairs annotations with frames.
 
-A frame folder plays at the rate that the user states, or else at ``FOLDER_FRAME_RATE``; ``times.py`` reads when its
+A frame folder plays at the rate that the user states, or else at ``IMAGE_FRAME_RATE``; ``times.py`` reads when its
 images were taken. An annotation belongs to the frame of the same name; a frame may have none.
 """
 
 from __future__ import annotations
 
-import io
 import logging
 import math
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 from pathlib import PurePosixPath
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,16 +24,15 @@ from numpy.typing import NDArray
 from tasks.base.errors import UNREAD_REASONS, FootageError, InputError
 from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
-from tasks.decoding.channel import AudioChunk, VideoInfo
-from tasks.decoding.images import Levels, common_levels
-from tasks.decoding.resampling import IMAGE_FRAME_RATE, Span, image_frame_rate, resample
+from tasks.decoding.channel import AudioChunk, VideoInfo, common_levels
+from tasks.decoding.resampling import Span, resample
 from tasks.decoding.session import DecodeSession
-from tasks.footage.files import base_name, check_size, list_images, open_footage, unreadable
+from tasks.footage.files import base_name, list_images, open_footage
+from tasks.footage.images import ImageDecoder
 from tasks.footage.parts import stream_of
 from tasks.footage.search import FootageItem
 from tasks.footage.seekable import seekable
 
-FOLDER_FRAME_RATE = IMAGE_FRAME_RATE
 _logger = logging.getLogger(__name__)
 
 
@@ -85,6 +84,7 @@ class Frame:
         annotation: bool [H, W], true for foreground; None if the frame has none.
         source_name: Name of the file that the frame came from.
         is_damaged: Whether the decoder had to conceal lost data.
+        has_alpha: Whether it, or an earlier frame, has a checkerboard behind its transparency.
     """
 
     index: int
@@ -94,7 +94,7 @@ class Frame:
     annotation: NDArray[np.bool_] | None = None
     source_name: str
     is_damaged: bool = False
-    _has_alpha: bool = False  # it, or an earlier frame, has a checkerboard behind its transparency
+    has_alpha: bool = False
 
 
 _ALL = DecodeOptions()
@@ -118,15 +118,13 @@ def iterate_thumbnails(item: FootageItem, fps: float, side: int, limits: DecodeL
     return _video_frames(item, options, options.limits(limits), is_rough=True)
 
 
-def iterate_audio(
-    item: FootageItem, track: int, limits: DecodeLimits | None = None
-) -> Generator[AudioChunk, None, None]:
+def iterate_audio(item: FootageItem, track: int) -> Generator[AudioChunk, None, None]:
     """Yield the samples of one of the ``VideoInfo.num_audio_tracks`` of a video.
 
     Broken audio ends the track with a warning, because the frames are still usable. Raises FootageError if the file
     can no longer be read.
     """
-    limits = Settings().decode if limits is None else limits
+    limits = Settings().decode
     try:
         with _video_session(item, limits, do="audio", track=track) as session:
             num_samples = 0
@@ -145,17 +143,17 @@ def probe(item: FootageItem, limits: DecodeLimits | None = None) -> VideoInfo:
     """Return size, length and frame rate of a clip without decoding all of it. Raises FootageError."""
     limits = Settings().decode if limits is None else limits
     if item.kind == "video":
-        with _video_session(item, limits, do="probe") as session:
-            return _header(session)
+        with _video_session(item, limits, do="probe") as session, session.validating():
+            return VideoInfo(**session.answer()["header"])
     uris = _image_uris(item)
-    with _image_session(item, limits) as session:
-        first = _ImageDecoder(session, limits, item.within).image(uris[0], None)
+    with ImageDecoder(limits, base_name(item.uri)) as decoder:
+        first = decoder.image(uris[0], item.within, None)
     return VideoInfo(
         width=first.size[1],
         height=first.size[0],
         num_frames=len(uris),
-        frame_rate=image_frame_rate(limits),
-        duration_seconds=len(uris) / image_frame_rate(limits),
+        frame_rate=limits.image_frame_rate,
+        duration_seconds=len(uris) / limits.image_frame_rate,
         is_rate_assumed=len(uris) > 1,
     )
 
@@ -169,22 +167,12 @@ def further_streams(item: FootageItem, limits: DecodeLimits, opened: BinaryIO | 
     if item.kind != "video" or stream_of(item.uri) is not None:
         return ()
     try:
-        with _video_session(item, limits, opened, do="streams") as session:
-            try:
-                return tuple(map(int, session.answer()["streams"]))
-            except (KeyError, TypeError, ValueError) as error:
-                raise session.protocol_error(error) from error
+        with _video_session(item, limits, opened, do="streams") as session, session.validating():
+            return tuple(map(int, session.answer()["streams"]))
     except FootageError as error:
         if error.reason in UNREAD_REASONS:
             raise
         return ()
-
-
-def _header(session: DecodeSession) -> VideoInfo:
-    try:
-        return VideoInfo(**session.answer()["header"])
-    except (KeyError, TypeError) as error:
-        raise session.protocol_error(error) from error
 
 
 @contextmanager
@@ -204,11 +192,11 @@ def _video_frames(
     item: FootageItem, options: DecodeOptions, limits: DecodeLimits, *, is_rough: bool = False
 ) -> Iterator[Frame]:
     name = base_name(item.uri)
-    job = {name.lstrip("_"): value for name, value in vars(options).items()}
-    with _video_session(item, limits, do="video", is_rough=is_rough, **job) as session:
+    with _video_session(item, limits, do="video", is_rough=is_rough, **vars(options)) as session:
         index = 0
         while "end" not in (message := session.answer()):
-            seconds = _seconds(session, message)
+            with session.validating():
+                seconds = float(message["seconds"])
             limits.check_length(index + 1, seconds, name)
             yield Frame(
                 index=index,
@@ -216,30 +204,24 @@ def _video_frames(
                 image=session.picture(message),
                 source_name=name,
                 is_damaged=bool(message.get("is_damaged")),
-                _has_alpha=bool(message.get("has_alpha")),
+                has_alpha=bool(message.get("has_alpha")),
             )
             index += 1
 
 
-def _seconds(session: DecodeSession, message: dict[str, Any]) -> float:
-    try:
-        return float(message["seconds"])
-    except (KeyError, TypeError, ValueError) as error:
-        raise session.protocol_error(error) from error
-
-
 def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimits) -> Iterator[Frame]:
     annotations = _annotation_uris(item)
-    timed = [(position / image_frame_rate(limits), uri) for position, uri in enumerate(_image_uris(item))]
+    timed = [(position / limits.image_frame_rate, uri) for position, uri in enumerate(_image_uris(item))]
     limits.check_length(len(timed), timed[-1][0], base_name(item.uri))
     chosen = timed if options.fps is None else list(resample(timed, options.fps))
     size: tuple[int, int] | None = None
-    with _image_session(item, limits, keeps_alpha=options.keeps_alpha) as session:
-        decoder = _ImageDecoder(session, limits, item.within)
+    with ImageDecoder(limits, base_name(item.uri), keeps_alpha=options.keeps_alpha) as decoder:
         is_folder = item.kind == "frames"
-        levels = decoder.common_levels([uri for _, uri in timed]) if is_folder else None
+        is_alone = is_folder and len(timed) == 1
+        ranges = (decoder.levels(uri, item.within) for _, uri in timed)
+        levels = common_levels(takewhile(bool, ranges)) if is_folder else None
         for index, (seconds, uri) in enumerate(chosen):
-            decoded = decoder.image(uri, options.max_side, levels, is_alone=is_folder and len(timed) == 1)
+            decoded = decoder.image(uri, item.within, options.max_side, levels, is_alone=is_alone)
             height, width = decoded.size
             if size is not None and decoded.size != size:
                 got = f"{width}x{height}"
@@ -254,90 +236,10 @@ def _image_frames(item: FootageItem, options: DecodeOptions, limits: DecodeLimit
                 time_seconds=seconds,
                 image=decoded.image,
                 jpeg=decoded.jpeg,
-                annotation=None if mask_uri is None else decoder.mask(mask_uri, size, options.max_side),
+                annotation=None if mask_uri is None else decoder.mask(mask_uri, item.within, options.max_side, size),
                 source_name=base_name(uri),
-                _has_alpha=decoded.has_alpha,
+                has_alpha=decoded.has_alpha,
             )
-
-
-@dataclass(frozen=True, kw_only=True, eq=False)
-class _DecodedFile:
-    """A decoded image file. ``size`` is (height, width) before downscaling; ``jpeg`` is as in ``Frame``."""
-
-    image: NDArray[np.uint8]
-    size: tuple[int, int]
-    jpeg: bytes | None
-    has_alpha: bool
-
-
-class _ImageDecoder:
-    """Decodes the image files of one clip, all in one process."""
-
-    def __init__(self, session: DecodeSession, limits: DecodeLimits, within: str | None) -> None:
-        self._session = session
-        self._limits = limits
-        self._within = within
-
-    def common_levels(self, uris: Sequence[str]) -> Levels | None:
-        """Return the value range over all frames, so that they are scaled alike; None for 8-bit images."""
-        levels: Levels | None = None
-        for uri in uris:
-            message, _ = self._ask(uri, {"want": "levels"})
-            if (own := message.get("levels")) is None:
-                break
-            try:
-                low, high = map(float, own)
-            except (TypeError, ValueError) as error:
-                raise self._session.protocol_error(error) from error
-            levels = common_levels(levels, (low, high))
-        return levels
-
-    def image(
-        self, uri: str, max_side: int | None, levels: Levels | None = None, *, is_alone: bool = False
-    ) -> _DecodedFile:
-        """Decode the first image of a file. With ``is_alone`` (only file of its folder), several are an error."""
-        request = {"want": "picture", "max_side": max_side, "levels": levels, "is_alone": is_alone}
-        message, data = self._ask(uri, request)
-        image, size = self._picture(message, num_axes=3)
-        is_same = bool(message.get("is_plain_jpeg")) and image.shape[:2] == size
-        return _DecodedFile(
-            image=image, size=size, jpeg=data if is_same else None, has_alpha=bool(message.get("has_alpha"))
-        )
-
-    def mask(self, uri: str, expected: tuple[int, int], max_side: int | None) -> NDArray[np.bool_]:
-        message, _ = self._ask(uri, {"want": "mask", "max_side": max_side})
-        mask, size = self._picture(message, num_axes=2)
-        if size != expected:
-            got, wanted = (f"{shape[1]}x{shape[0]}" for shape in (size, expected))
-            raise FootageError("annotation_mismatch", f"{uri} is {got}; expected {wanted} like its frame")
-        return mask.astype(np.bool_)
-
-    def _ask(self, uri: str, request: dict[str, Any]) -> tuple[dict[str, Any], bytes]:
-        data = self._read(uri)
-        return self._session.ask({**request, "name": base_name(uri)}, io.BytesIO(data), len(data)), data
-
-    def _picture(self, message: dict[str, Any], *, num_axes: int) -> tuple[NDArray[np.uint8], tuple[int, int]]:
-        """Return the array of a reply, and its size before downscaling."""
-        picture = self._session.picture(message)
-        try:
-            height, width = message["size"]
-            size = (int(height), int(width))
-        except (KeyError, TypeError, ValueError) as error:
-            raise self._session.protocol_error(error) from error
-        if picture.ndim != num_axes:
-            raise self._session.protocol_error(ValueError(f"a picture of shape {picture.shape}"))
-        return picture, size
-
-    def _read(self, uri: str) -> bytes:
-        """Read a whole file, but never more than the limit."""
-        with open_footage(uri, self._within) as stream:
-            check_size(stream, base_name(uri), self._limits, is_image=True)
-            try:
-                data = stream.read(self._limits.max_image_bytes + 1)
-            except Exception as error:
-                raise unreadable(uri, error) from error
-        self._limits.check_bytes(len(data), base_name(uri), is_image=True)
-        return data
 
 
 def _image_uris(item: FootageItem) -> tuple[str, ...]:
@@ -355,10 +257,6 @@ def _annotation_uris(item: FootageItem) -> dict[str, str]:
         detail = f"no mask in {item.annotation_uri} is named like a frame of {item.uri} (such as {example})"
         raise FootageError("annotation_mismatch", detail)
     return by_stem
-
-
-def _image_session(item: FootageItem, limits: DecodeLimits, *, keeps_alpha: bool = False) -> DecodeSession:
-    return DecodeSession({"do": "images", "name": base_name(item.uri), "keeps_alpha": keeps_alpha}, limits)
 
 
 def _stem(uri: str) -> str:

@@ -22,13 +22,16 @@ from tasks.base.errors import FootageError, InputError, TransientStorageError
 from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.footage.discovery import discover
-from tasks.footage.files import base_name, check_size, child_uri, is_web, list_images, open_footage, unreadable
+from tasks.footage.files import base_name, check_size, child_uri, is_web, list_images, open_footage, reading
 from tasks.footage.frames import further_streams
 from tasks.footage.parts import stream_of, whole_uri
 from tasks.footage.search import FootageItem
 from tasks.footage.seekable import can_seek
 from tasks.storage.filesystems import fsspec_view
 from tasks.storage.hashing import read_digest
+
+_MIN_LISTED = 16  # a few videos may have been named in a huge folder
+_CONTENT_MARKS = ("etag", "md5hash", "content-md5")  # S3, Azure and web servers; Google Cloud; other web servers
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -67,24 +70,17 @@ def read_content(item: FootageItem, limits: DecodeLimits | None = None, *, lists
     the latter named ``annotation/<file>``. Raises FootageError when the footage is gone or can not be read to its end,
     and before reading a file that is larger than ``limits`` allow, by default those of the settings.
     """
-    try:
-        return _content(item, limits or Settings().decode, lists_streams)
-    except FootageError:
-        raise
-    except Exception as error:  # a disk or a server failed in the middle
-        raise unreadable(item.uri, error) from error
-
-
-def _content(item: FootageItem, limits: DecodeLimits, lists_streams: bool) -> Content:
-    if item.kind == "frames":
-        return hash_frames(_opened(files_of(item), item.within, limits))
+    limits = limits or Settings().decode
     name = base_name(item.uri)
     is_image = item.kind == "image"
-    with open_footage(item.uri, item.within) as stream:
-        check_size(stream, name, limits, is_image=is_image)
-        digest, num_bytes = read_digest(stream, partial(limits.check_bytes, name=name, is_image=is_image))
-        # a remote file that is still open has its last block in memory, which for a short video is all of it
-        streams = further_streams(item, limits, stream if can_seek(stream) else None) if lists_streams else ()
+    with reading(item.uri):  # a disk or a server may fail in the middle
+        if item.kind == "frames":
+            return hash_frames(_opened(files_of(item), item.within, limits))
+        with open_footage(item.uri, item.within) as stream:
+            check_size(stream, name, limits, is_image=is_image)
+            digest, num_bytes = read_digest(stream, partial(limits.check_bytes, name=name, is_image=is_image))
+            # a remote file that is still open has its last block in memory, which for a short video is all of it
+            streams = further_streams(item, limits, stream if can_seek(stream) else None) if lists_streams else ()
     index = stream_of(item.uri)
     found = digest.hex() if index is None else stream_id(digest.hex(), index)
     return Content(video_id=found, num_bytes=num_bytes, streams=streams)
@@ -107,10 +103,6 @@ def _opened(
         with open_footage(uri, within) as stream:
             check_size(stream, name, limits, is_image=True)
             yield name, stream
-
-
-_MIN_LISTED = 16  # a few videos may have been named in a huge folder
-_CONTENT_MARKS = ("etag", "md5hash", "content-md5")  # S3, Azure and web servers; Google Cloud; other web servers
 
 
 def stamp_of(item: FootageItem, *, fresh: bool = False) -> str | None:
@@ -198,14 +190,11 @@ def _remote_stamp(info: Mapping[str, object]) -> str | None:
     return f"{info_by_name.get('size')} {marks}" if marks else None
 
 
-SourceState = Literal["same", "changed", "gone"]
-
-
 @dataclass(frozen=True, kw_only=True)
 class SourceCheck:
     """The current state of a source. ``item`` is the footage to decode, if it still exists."""
 
-    state: SourceState
+    state: Literal["same", "changed", "gone"]
     detail: str
     item: FootageItem | None = None
 

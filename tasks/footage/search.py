@@ -22,8 +22,8 @@ from tasks.footage.files import (
     is_web,
     list_folder,
     list_matches,
+    reading,
     storable,
-    unreadable,
 )
 from tasks.footage.libraries import (
     EXCLUDED,
@@ -126,12 +126,8 @@ class Search:
             raise FootageError("forbidden", f"the name {source} is not valid UTF-8; rename it")
         if is_stream(source):
             raise FootageError("not_video", f"{source} is a live stream, {_STREAM_ADVICE}")
-        try:
+        with reading(source):
             self._scan_uri(source_uri(source), source)
-        except FootageError:
-            raise
-        except Exception as error:
-            raise unreadable(source, error) from error
 
     def reject(self, source: str, error: FootageError) -> None:
         """Record that a source, or a folder inside one, can not be used."""

@@ -8,9 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO
 
-from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
-from tasks.footage.files import check_size, unreadable
+from tasks.footage.files import check_size, reading
 
 _CHUNK_BYTES = 1 << 20
 
@@ -24,7 +23,10 @@ def seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[Bina
             yield stream
             return
         with tempfile.TemporaryFile() as copy:
-            _copy(stream, copy, limits, name)
+            with reading(name):
+                while chunk := stream.read(_CHUNK_BYTES):  # a server may send data without end
+                    limits.check_bytes(copy.tell() + len(chunk), f"{name}, of which more may follow,")
+                    copy.write(chunk)
             copy.seek(0)
             yield copy
 
@@ -37,17 +39,3 @@ def can_seek(stream: BinaryIO) -> bool:
     except (OSError, ValueError):
         return False
     return True
-
-
-def _copy(stream: BinaryIO, copy: BinaryIO, limits: DecodeLimits, name: str) -> None:
-    """Copy a file, but never more than the limit: a server may send data without end."""
-    num_bytes = 0
-    try:
-        while chunk := stream.read(_CHUNK_BYTES):
-            num_bytes += len(chunk)
-            limits.check_bytes(num_bytes, f"{name}, of which more may follow,")
-            copy.write(chunk)
-    except FootageError:
-        raise
-    except Exception as error:
-        raise unreadable(name, error) from error

@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from itertools import pairwise, takewhile
 
-from tasks.base.limits import DecodeLimits
-from tasks.decoding.resampling import IMAGE_FRAME_RATE
+from tasks.base.limits import IMAGE_FRAME_RATE, DecodeLimits
 from tasks.footage.files import extension, list_images
 from tasks.footage.frames import Frame
+from tasks.footage.images import ImageDecoder
 from tasks.footage.search import FootageItem, FootageKind
-from tasks.footage.stacks import ImageInspector
 
 _SAME_SECOND = 0.5  # between photos whose times are equal, since most cameras write whole seconds
 
@@ -52,12 +51,12 @@ def _capture_times(item: FootageItem, limits: DecodeLimits) -> Callable[[int], f
     """Return a function from the position of an image to its seconds since the first."""
     if limits.frame_rate is not None or not is_image_sequence(item.kind, item.uri):
         return None
-    with ImageInspector() as inspector:
+    with ImageDecoder() as decoder:
         if item.kind == "video":
-            interval = inspector.seconds("interval", item.uri, item.within)
+            interval = decoder.seconds("interval", item.uri, item.within)
             return None if interval is None else lambda position: interval * position
         images = list_images(item.uri, item.within)
-        asked = (inspector.seconds("time", uri, item.within) for uri in images)
+        asked = (decoder.seconds("time", uri, item.within) for uri in images)
         times = list(filter(None, takewhile(bool, asked)))
     if len(times) < len(images) or not are_frame_times(times):
         return None

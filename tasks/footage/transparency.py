@@ -27,7 +27,7 @@ class SourceAlpha:
 
     def restore(self, frame: Frame, rgba: Image) -> Image:
         """Return a cut-out that is nowhere more opaque than its frame. Frames must come in order."""
-        if not frame._has_alpha:
+        if not frame.has_alpha:
             return rgba
         while self._latest is None or self._latest.index < frame.index:
             self._latest = next(self._sources)

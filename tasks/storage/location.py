@@ -1,4 +1,7 @@
-"""``Location``: a file or folder addressed by a path, ``file://...``, ``s3://bucket/key`` or any other fsspec URI."""
+"""``Location``: a file or folder addressed by a path, ``file://...``, ``s3://bucket/key`` or any other fsspec URI.
+
+``prove_writable`` and ``require_atomic_create`` check a location before hours of work depend on it.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import shutil
 import sys
 import threading
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -33,6 +36,8 @@ PART_BYTES = 16 << 20
 
 _BLOCK_BYTES = 1 << 20
 _MAX_CONFLICTS = 20
+_WRITERS = 8
+_ROUNDS = 5  # a race may be missed by chance, although plain Swift 2.38.3 loses it reliably
 _Mode = Literal["overwrite", "create"]
 
 
@@ -194,11 +199,10 @@ class Location:
                 return write_local(self.local_path, content, mode)
         filesystem, path = self.fsspec()
         if isinstance(content, bytes):
-            return self._send(partial(filesystem.pipe_file, path, content, mode=mode))
-        parts = {"chunksize": PART_BYTES, "max_concurrency": 2} if scheme_of(self.uri) == "s3" else {}
-        return self._send(partial(filesystem.put_file, str(content), path, mode=mode, **parts))
-
-    def _send(self, write: Callable[[], object]) -> bool:
+            write = partial(filesystem.pipe_file, path, content, mode=mode)
+        else:
+            parts = {"chunksize": PART_BYTES, "max_concurrency": 2} if scheme_of(self.uri) == "s3" else {}
+            write = partial(filesystem.put_file, str(content), path, mode=mode, **parts)
         for _ in range(_MAX_CONFLICTS):
             try:
                 with _as_storage_error("write", self.uri):
@@ -285,12 +289,6 @@ def _library_errors() -> tuple[type[Exception], ...]:
     """Return the exception types to convert. botocore's connection errors are not OSErrors."""
     errors = sys.modules.get("botocore.exceptions")
     return (OSError, pa.ArrowException, *([errors.BotoCoreError] if errors else []))
-
-
-# Checks of a storage location, run before hours of work depend on it.
-
-_WRITERS = 8
-_ROUNDS = 5  # a race may be missed by chance, although plain Swift 2.38.3 loses it reliably
 
 
 def prove_writable(place: Location) -> None:

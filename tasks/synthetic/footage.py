@@ -22,9 +22,8 @@ import cv2
 import numpy as np
 
 from tasks.base.errors import InputError
-from tasks.synthetic.clips import CLIPS, demo_scene
+from tasks.synthetic.clips import CLIPS, SHOAL_CLIPS, demo_scene, shoal_scene
 from tasks.synthetic.scene import Scene
-from tasks.synthetic.shoal import SHOAL_CLIPS, shoal_scene
 
 _VERSION = 3  # increment when frames, masks or flow change: clips of another version are rendered again
 _CRF = 18  # x264's guide calls 17-18 visually lossless; DIS sees no difference from the raw frames
@@ -52,19 +51,17 @@ def render_footage(
     size: tuple[int, int] = (216, 384),
     seed: int = 0,
     is_hard: bool = False,
-    first_clip: int = 0,
     on_progress: Progress = lambda done, total, name: None,
 ) -> list[RenderedClip]:
-    """Render ``num_clips`` of six clips, from the index ``first_clip`` on; another seed gives other textures and paths.
+    """Render ``num_clips`` of six clips; another seed gives other textures and paths.
 
     Each shows one large object, or with ``is_hard`` a shoal of fish, of which the default pipeline misses many.
 
     Raises InputError for a number or a size (height, width) out of range.
     """
-    available = len(CLIPS[first_clip:])
-    if not 1 <= num_clips <= available or num_frames < 2 or seed < 0:
+    if not 1 <= num_clips <= len(CLIPS) or num_frames < 2 or seed < 0:
         raise InputError(
-            f"got {num_clips} clips of {num_frames} frames, seed {seed}; expected 1 to {available} clips of at least "
+            f"got {num_clips} clips of {num_frames} frames, seed {seed}; expected 1 to {len(CLIPS)} clips of at least "
             "2 frames, and a seed of at least 0"
         )
     if min(size) < _SMALLEST_SIDE or size[0] % 2 or size[1] % 2:
@@ -75,7 +72,7 @@ def render_footage(
     record = json.dumps({"version": _VERSION, "seed": seed, "num_frames": num_frames, "size": size})
     clips: list[RenderedClip] = []
     names, build = (SHOAL_CLIPS, shoal_scene) if is_hard else (CLIPS, demo_scene)
-    for name in names[first_clip:][:num_clips]:
+    for name in names[:num_clips]:
         before = len(clips) * num_frames
 
         def report(done: int, *, before: int = before, name: str = name) -> None:

@@ -143,7 +143,7 @@ def _draw_object(painter: Painter, *, middle: float, width: float, far: float) -
     return Thing(
         parts=(*limbs, body),
         depth=(far + rng.uniform(0.2, 1.3), 0.0, 0.0),
-        path=Path(**{**vars(path), "centre": (place[0] - then.x, place[1] - then.y)}),
+        path=replace(path, centre=(place[0] - then.x, place[1] - then.y)),
         bend=Bend(
             stretch=(rng.normal(0, 0.08), rng.normal(0, 0.08)), sway=(rng.normal(0, 0.08) * length, 0, length, 0.04)
         ),

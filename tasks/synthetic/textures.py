@@ -229,9 +229,8 @@ def _feathers(canvas: Canvas, rng: np.random.Generator, size: float) -> tuple[Ar
     """Colours change from the x axis outwards, across fine barbs ``size`` units apart."""
     x, y = canvas.grid()
     tone = np.abs(y) / np.float32(canvas.half_height) + 0.15 * (fractal(canvas, rng, 14) - 0.5)
-    return tone, (0.8 + 0.24 * np.sin(np.abs(y) * (2 * np.pi / size) + 0.25 * x)) * (
-        0.84 + 0.3 * fractal(canvas, rng, 3, 1.1)
-    )
+    barbs = 0.8 + 0.24 * np.sin(np.abs(y) * (2 * np.pi / size) + 0.25 * x)
+    return tone, barbs * (0.84 + 0.3 * fractal(canvas, rng, 3, 1.1))
 
 
 def _checks(canvas: Canvas, rng: np.random.Generator, size: float) -> tuple[Array, Array]:

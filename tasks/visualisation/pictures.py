@@ -36,6 +36,8 @@ _SEGMENT_COLOURS = np.array([
 ], np.float32)  # fmt: skip
 
 _OPACITY = 0.45  # of masks in overlays
+_SEGMENT_OPACITY = 0.8  # the frame stays visible beneath the colours, to show what each segment covers
+_GAP_PX = 4  # between the tiles of a contact sheet
 _LABEL_GRID = 64
 _LABEL_HEIGHT = 0.05  # of an object's id label, as a fraction of the frame's shorter side
 
@@ -106,12 +108,6 @@ def overlay(
     frame: Image, mask: NDArray[Any], *, opacity: float = _OPACITY, colour: tuple[int, int, int] = FOREGROUND_COLOUR
 ) -> Image:
     """Draw a mask [H, W] (bool, or 0 and not 0) over a frame: translucent fill and a solid outline inside the mask."""
-    _require_picture("overlay(frame)", frame)
-    if mask.shape != frame.shape[:2]:
-        raise InputError(
-            f"overlay(mask={mask.shape}, frame={frame.shape}): expected a mask as high and wide as the frame;"
-            " resize the mask to the frame first"
-        )
     picture = frame.copy()
     _mark(picture, np.ascontiguousarray(mask != 0).view(np.uint8), colour, opacity, _outline_width(frame))
     return picture
@@ -139,8 +135,6 @@ def flow_picture(flow: NDArray[np.floating[Any]], *, max_px: float | None = None
     Motion to the right is red, down is yellow to green, left is cyan, up is violet; no or unknown motion is white.
     ``max_px`` is the magnitude of full saturation; None uses the largest magnitude of this flow.
     """
-    if flow.ndim != 3 or flow.shape[0] != 2:
-        raise InputError(f"flow_picture(flow={flow.shape}): expected [2, H, W], columns then rows, in pixels")
     columns, rows = np.nan_to_num(flow.astype(np.float32), posinf=0.0, neginf=0.0)
     length, direction = cv2.cartToPolar(columns, rows, angleInDegrees=True)
     longest = float(length.max(initial=0.0)) if max_px is None else max_px
@@ -156,19 +150,12 @@ def flow_wheel(side: int) -> Image:
     return flow_picture(np.where(np.hypot(*towards) > 1, 0, towards), max_px=1)
 
 
-def segments_picture(
-    probabilities: NDArray[np.floating[Any]], *, frame: Image | None = None, opacity: float = 0.8
-) -> Image:
-    """Blend one colour per segment by the soft segments [k, h, w]; over ``frame``, at its size, if given."""
-    if probabilities.ndim != 3:
-        raise InputError(f"segments_picture(probabilities={probabilities.shape}): expected [k, h, w]")
+def segments_picture(probabilities: NDArray[np.floating[Any]], *, frame: Image) -> Image:
+    """Blend one colour per segment by the soft segments [k, h, w], over a frame and at its size."""
     colours = _SEGMENT_COLOURS[np.arange(len(probabilities)) % len(_SEGMENT_COLOURS)]
     blended = np.einsum("khw,kc->hwc", probabilities.astype(np.float32), colours)
-    if frame is not None:
-        _require_picture("segments_picture(frame)", frame)
-        enlarged = cv2.resize(blended, frame.shape[1::-1], interpolation=cv2.INTER_LINEAR)
-        # Keep the frame visible beneath the colours, to show what each segment covers.
-        blended = enlarged * opacity + frame.astype(np.float32) * (1 - opacity)
+    enlarged = cv2.resize(blended, frame.shape[1::-1], interpolation=cv2.INTER_LINEAR)
+    blended = enlarged * _SEGMENT_OPACITY + frame.astype(np.float32) * (1 - _SEGMENT_OPACITY)
     return np.asarray(np.clip(np.rint(blended), 0, 255), np.uint8)
 
 
@@ -179,7 +166,6 @@ def mask_picture(mask: NDArray[Any]) -> Image:
 
 def resized(picture: Image, *, height: int) -> Image:
     """Scale an image to ``height`` pixels, keeping its aspect ratio. Downscaling uses area averaging."""
-    _require_picture("resized(picture)", picture)
     width = max(1, round(picture.shape[1] * height / picture.shape[0]))
     method = cv2.INTER_AREA if height < picture.shape[0] else cv2.INTER_LINEAR
     result: Image = cv2.resize(halved(picture, (height, width)), (width, height), interpolation=method)
@@ -188,31 +174,24 @@ def resized(picture: Image, *, height: int) -> Image:
 
 def jpeg_bytes(picture: Image, *, quality: int = 82) -> bytes:
     """Encode a picture as JPEG; 82 keeps outlines crisp at half the size of 95."""
-    _require_picture("jpeg_bytes(picture)", picture)
     encoded, data = cv2.imencode(".jpg", cv2.cvtColor(picture, cv2.COLOR_RGB2BGR), [cv2.IMWRITE_JPEG_QUALITY, quality])
     if not encoded:
         raise InputError(f"jpeg_bytes(picture={picture.shape}): can not be encoded; expected at least 1x1 pixels")
     return bytes(data)
 
 
-def contact_sheet(rows: Sequence[Sequence[Image]], *, height: int = 180, gap_px: int = 4) -> Image:
+def contact_sheet(rows: Sequence[Sequence[Image]], *, height: int) -> Image:
     """Tile rows of images at one height, separated by white gaps."""
     if not rows or not all(rows):
         raise InputError(f"contact_sheet of {[len(row) for row in rows]} pictures: expected at least one in each row")
     strips = []
     for row in rows:
-        tiles = [_with_margin(resized(picture, height=height), right=gap_px) for picture in row]
+        tiles = [_with_margin(resized(picture, height=height), right=_GAP_PX) for picture in row]
         strips.append(cv2.hconcat(tiles))
     widest = max(strip.shape[1] for strip in strips)
-    padded = [_with_margin(strip, bottom=gap_px, right=widest - strip.shape[1]) for strip in strips]
-    sheet = cv2.vconcat(padded)
-    return np.ascontiguousarray(sheet[: sheet.shape[0] - gap_px, : sheet.shape[1] - gap_px])
+    padded = [_with_margin(strip, bottom=_GAP_PX, right=widest - strip.shape[1]) for strip in strips]
+    return np.ascontiguousarray(cv2.vconcat(padded)[:-_GAP_PX, :-_GAP_PX])
 
 
-def _with_margin(picture: Image, *, bottom: int = 0, right: int = 0) -> Image:
+def _with_margin(picture: Image, *, bottom: int = 0, right: int) -> Image:
     return np.pad(picture, ((0, bottom), (0, right), (0, 0)), constant_values=255)
-
-
-def _require_picture(what: str, picture: Image) -> None:
-    if picture.ndim != 3 or picture.shape[2] != 3 or picture.dtype != np.uint8:
-        raise InputError(f"{what}: got {picture.dtype} {picture.shape}, expected uint8 [H, W, 3] RGB")

@@ -1,4 +1,7 @@
-"""Writes videos frame by frame: H.264 with AAC audio for any player, or ProRes 4444 with alpha and PCM for editors."""
+"""Writes videos frame by frame: H.264 with AAC audio for any player, or ProRes 4444 with alpha and PCM for editors.
+
+Every audio channel is kept, and no two are mixed.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,6 @@ import re
 from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from pathlib import Path
-from types import TracebackType
 from typing import Literal
 
 import av
@@ -20,8 +22,6 @@ from tasks.base.errors import InputError
 from tasks.decoding.channel import AudioChunk
 from tasks.decoding.colours import assumed_colours
 
-# Encodes the audio of an output video. Every channel is kept, and no two are mixed.
-
 _AAC_BITS_PER_CHANNEL = 96_000  # per second
 _AAC_LAYOUTS = {name: name for name in ("mono", "stereo", "2.1", "3.0", "4.0", "quad", "5.0", "5.1", "7.1")} | {
     "quad(side)": "quad",
@@ -31,6 +31,20 @@ _AAC_LAYOUTS = {name: name for name in ("mono", "stereo", "2.1", "3.0", "4.0", "
 """The layouts that FFmpeg reads back from AAC with their speaker positions. AAC has one name for a surround pair."""
 _FULL_RANGE_LAYOUTS = ("mono", "stereo", "3.0", "4.0", "5.0", "6.0", "7.0", "octagonal")
 """Layouts of AAC for 1 to 8 channels without an LFE channel, of which the encoder would keep only the bass."""
+
+_TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames per second, and at 1000/1001 of them
+_NTSC = Fraction(1000, 1001)
+_ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
+_CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
+_FAST_QP_STEP = 4  # offsets some of the size that the fastest preset adds
+_ENCODER_THREADS = 4  # each encodes a frame of its own while the caller draws the next
+_LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
+
+_BT709 = 1
+_BT601 = 6
+"""H.273 code points of HD and SD. Each has the same number for matrix, primaries and transfer."""
+
+Codec = Literal["h264", "prores"]
 
 
 def output_layouts(num_channels: int, channel_mask: int, *, lossless: bool) -> tuple[list[str], str | None]:
@@ -105,29 +119,11 @@ class AudioTrack:
         self._position += len(samples)
 
 
-# Writes videos frame by frame: H.264 with AAC audio for any player, or ProRes 4444 with alpha and PCM for editors.
-
-_TIME_BASE = Fraction(1, 120_000)  # whole ticks at 24, 25, 30, 50 and 60 frames per second, and at 1000/1001 of them
-_NTSC = Fraction(1000, 1001)
-_ROUNDED_BY = 0.0002  # relative error of a rounded rate such as 23.98, which stands for 24000/1001
-_CLOCK_ERROR_SECONDS = 0.0011  # of the difference between two millisecond timestamps
-_FAST_QP_STEP = 4  # offsets some of the size that the fastest preset adds
-_ENCODER_THREADS = 4  # each encodes a frame of its own while the caller draws the next
-_LARGEST_TERM = 65535  # of a sample aspect ratio in H.264
-
-_BT709 = 1
-_BT601 = 6
-"""H.273 code points of HD and SD. Each has the same number for matrix, primaries and transfer."""
-
-
-Codec = Literal["h264", "prores"]
-
-
 class VideoWriter:
     """Writes uint8 frames of one size: RGB as H.264 in yuv420p, which every browser plays, or RGBA as ProRes.
 
     4:2:0 chroma needs even sizes, so the last row or column of an odd size is repeated. Use it as a context manager.
-    The file is complete only after ``close``, so write to a temporary name and rename it.
+    The file is complete only after the block, so write to a temporary name and rename it.
     """
 
     def __init__(
@@ -198,14 +194,6 @@ class VideoWriter:
             track.write_until(float(self._last_tick * _TIME_BASE))
         self.num_frames += 1
 
-    def close(self) -> None:
-        """Flush the encoders and finish the file."""
-        with self._container:
-            if self._stream is not None:
-                self._container.mux(self._stream.encode(None))
-            for track in self._tracks:
-                track.finish()
-
     def _time_of(self, seconds: float | None) -> Fraction:
         """Return the time of the next frame, snapped to the nominal rate if it differs only by timestamp rounding."""
         if seconds is None:
@@ -244,15 +232,11 @@ class VideoWriter:
             stream.pix_fmt = "yuv420p"
             context.thread_type = "FRAME"
             context.thread_count = _ENCODER_THREADS
-            # "veryfast" looks 10 frames ahead instead of 40: less memory, a third of the time, 10 % larger files.
-            stream.options = {"g": str(self._keyframe_every)} | (
-                {
-                    "preset": "ultrafast",
-                    "qp": str(self._crf + _FAST_QP_STEP),
-                }  # a constant quantiser needs no look-ahead
-                if self._fast
-                else {"preset": "veryfast", "crf": str(self._crf)}
-            )
+            if self._fast:  # a constant quantiser needs no look-ahead
+                speed = {"preset": "ultrafast", "qp": str(self._crf + _FAST_QP_STEP)}
+            else:  # looks 10 frames ahead instead of 40: less memory, a third of the time, 10 % larger files
+                speed = {"preset": "veryfast", "crf": str(self._crf)}
+            stream.options = {"g": str(self._keyframe_every), **speed}
         else:
             stream.pix_fmt = "yuva444p10le"
             stream.options = {"profile": "4444"}
@@ -267,13 +251,13 @@ class VideoWriter:
     def __enter__(self) -> VideoWriter:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if kind is None:
-            self.close()
-        else:
-            self._container.close()
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        """Close the file; unless the block has failed, flush the encoders first."""
+        with self._container:
+            if error_type is None and self._stream is not None:
+                self._container.mux(self._stream.encode(None))
+                for track in self._tracks:
+                    track.finish()
 
 
 def convert_timecode(timecode: str | None, source_fps: float, fps: float) -> str | None:

@@ -20,7 +20,7 @@ import pytest
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.feed_session import Feed, FeedFrame, mux_clip
-from tasks.decoding.pacing import ClockOffset, Sampler, Timeline, decoding_times
+from tasks.decoding.resampling import ClockOffset, Sampler, Timeline, decoding_times
 from tests.video_files import damage, frame_number, numbered_frames, red_corner, write_video
 
 LIMITS = DecodeLimits()

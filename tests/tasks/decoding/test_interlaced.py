@@ -10,8 +10,7 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from tasks.decoding.decoded import DecodedFrame
-from tasks.decoding.interlaced import deinterlaced
+from tasks.decoding.decoded import DecodedFrame, deinterlaced
 from tasks.footage.frames import probe
 from tests.decoded import clip_of, frames_of
 

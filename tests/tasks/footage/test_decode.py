@@ -16,9 +16,9 @@ import pytest
 from PIL import Image
 
 from tasks.base.errors import FootageError, InputError
-from tasks.base.limits import DecodeLimits
+from tasks.base.limits import IMAGE_FRAME_RATE, DecodeLimits
 from tasks.footage.discovery import discover
-from tasks.footage.frames import FOLDER_FRAME_RATE, DecodeOptions, iterate_frames, probe
+from tasks.footage.frames import DecodeOptions, iterate_frames, probe
 from tasks.footage.search import FootageItem
 from tests.decoded import clip_of, frames_of, numbers_of, rejection_of
 from tests.shared import DAVIS, shared_or_skip
@@ -106,7 +106,7 @@ def test_davis_frames_pass_their_bytes_through_with_their_masks() -> None:
         stored = np.asarray(Image.open(root / "Annotations/480p/dog" / f"{Path(frame.source_name).stem}.png"))
         assert frame.annotation is not None
         np.testing.assert_array_equal(frame.annotation, stored == 255)
-    assert frames[12].time_seconds == 12 / FOLDER_FRAME_RATE
+    assert frames[12].time_seconds == 12 / IMAGE_FRAME_RATE
     assert [frame.source_name for frame in frames[:2]] == ["00000.jpg", "00001.jpg"]
 
 

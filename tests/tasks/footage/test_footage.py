@@ -32,8 +32,8 @@ def touch(root: Path, *names: str) -> None:
             path.write_bytes(b"")
 
 
-def found(*sources: object, follow_links: bool = False) -> list[tuple[str, str]]:
-    discovery = discover([str(source) for source in sources], follow_links=follow_links)
+def found(*sources: object) -> list[tuple[str, str]]:
+    discovery = discover([str(source) for source in sources])
     return [(item.clip, item.kind) for item in discovery.items]
 
 
@@ -112,22 +112,23 @@ def test_a_link_to_a_parent_folder_ends(tmp_path: Path) -> None:
     assert found(tmp_path) == [("clip", "video")]
 
 
-def test_links_to_folders_are_followed(tmp_path: Path) -> None:
+def test_links_to_folders_are_followed(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("GWM_DECODE_FOLLOW_LINKS", "true")
     touch(tmp_path, "disk/480p/dog/0.jpg", "disk/masks/dog/0.png", "disk/take.mp4")
     for name, target in (("JPEGImages", "disk"), ("Annotations/480p", "disk/masks")):
         link = tmp_path / "davis" / name
         link.parent.mkdir(parents=True, exist_ok=True)
         link.symlink_to(tmp_path / target)
-    (item,) = discover([str(tmp_path / "davis")], follow_links=True).items
+    (item,) = discover([str(tmp_path / "davis")]).items
     assert item.uri == str(tmp_path / "davis/JPEGImages/480p/dog")
     assert item.annotation_uri == str(tmp_path / "davis/Annotations/480p/dog")
     (tmp_path / "library").mkdir()
     (tmp_path / "library/linked").symlink_to(tmp_path / "disk/480p")
     (tmp_path / "library/take.mp4").symlink_to(tmp_path / "disk/take.mp4")
-    assert found(tmp_path / "library", follow_links=True) == [("take", "video"), ("dog", "frames")]
+    assert found(tmp_path / "library") == [("take", "video"), ("dog", "frames")]
 
 
-def test_links_that_lead_out_of_the_source_are_rejected_unless_they_are_trusted(tmp_path: Path) -> None:
+def test_links_that_lead_out_of_the_source_are_rejected_unless_they_are_trusted(tmp_path: Path, monkeypatch) -> None:
     touch(tmp_path, "disk/take.mp4", "disk/dog/0.jpg", "library/own.mp4", "library/frames/0.jpg", "library/more/b.mp4")
     library = tmp_path / "library"
     (library / "inside.mp4").symlink_to(library / "own.mp4")
@@ -148,7 +149,8 @@ def test_links_that_lead_out_of_the_source_are_rejected_unless_they_are_trusted(
     with pytest.raises(FootageError, match=r"forbidden: .*take\.mp4 leads to"):
         open_footage(str(library / "take.mp4"), str(library))
     assert found(library / "take.mp4") == [("take", "video")]  # a source may itself be a link
-    assert len(found(library, follow_links=True)) == 6
+    monkeypatch.setenv("GWM_DECODE_FOLLOW_LINKS", "true")
+    assert len(found(library)) == 6
 
 
 def test_a_folder_that_can_not_be_listed_is_rejected_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,8 +43,6 @@ def test_flow_is_coloured_by_direction_and_length() -> None:
     assert wheel[0, 0].tolist() == wheel[10, 10].tolist() == [255, 255, 255]
     assert wheel[10, 20, 0] == 255  # right is red
     assert wheel[10, 20, 1] < 30
-    with pytest.raises(InputError, match=r"\[2, H, W\]"):
-        flow_picture(np.zeros((4, 5, 2), np.float32))
 
 
 def test_overlay_fills_inside_draws_outline_and_leaves_the_rest(frame: np.ndarray) -> None:
@@ -58,10 +56,6 @@ def test_overlay_fills_inside_draws_outline_and_leaves_the_rest(frame: np.ndarra
     assert np.array_equal(overlay(frame, mask.astype(np.uint8) * 255, opacity=0.5), picture)
     assert not (overlay(frame, ~np.zeros_like(mask))[0] == FOREGROUND_COLOUR).all()  # none along the picture's border
     assert np.array_equal(overlay(frame, np.zeros_like(mask)), frame)
-    with pytest.raises(InputError, match="resize the mask"):
-        overlay(frame, np.zeros((10, 10), dtype=bool))
-    with pytest.raises(InputError, match="uint8"):
-        overlay(frame.astype(np.float32), mask)
 
 
 def test_each_object_has_its_colour_and_its_number(frame: np.ndarray) -> None:
@@ -89,21 +83,19 @@ def test_segments_are_blended_by_probability(frame: np.ndarray) -> None:
     probabilities = np.zeros((3, 2, 2), dtype=np.float32)
     probabilities[0, 0] = probabilities[2, 1] = 1
     probabilities[:, 1, 1] = (0.5, 0.5, 0)
-    picture = segments_picture(probabilities)
-    assert picture[:, 0].tolist() == [[0, 114, 178], [0, 158, 115]]
-    assert picture[1, 1].tolist() == [115, 136, 89]  # half way from the first colour to (230, 159, 0)
+    picture = segments_picture(probabilities, frame=np.zeros((2, 2, 3), np.uint8))
+    assert picture[:, 0].tolist() == [[0, 91, 142], [0, 126, 92]]  # 0.8 of (0, 114, 178) and (0, 158, 115)
+    assert picture[1, 1].tolist() == [92, 109, 71]  # half way from the first colour to (230, 159, 0)
     assert segments_picture(np.full((12, 12, 16), 1 / 12, np.float32), frame=frame).shape == frame.shape
-    with pytest.raises(InputError, match="k, h, w"):
-        segments_picture(probabilities[0])
 
 
 def test_masks_and_sheets(frame: np.ndarray) -> None:
     assert mask_picture(np.array([[0, 7]]))[0].tolist() == [[0, 0, 0], [255, 255, 255]]
-    sheet = contact_sheet([[frame, frame], [frame]], height=24, gap_px=2)
-    assert sheet.shape == (24 + 2 + 24, 32 + 2 + 32, 3)
+    sheet = contact_sheet([[frame, frame], [frame]], height=24)
+    assert sheet.shape == (24 + 4 + 24, 32 + 4 + 32, 3)
     assert np.array_equal(sheet[:24, :32], resized(frame, height=24))
-    assert (sheet[:, 32:34] == 255).all()
-    assert (sheet[26:, 33:] == 255).all()
+    assert (sheet[:, 32:36] == 255).all()
+    assert (sheet[28:, 33:] == 255).all()
     for empty in ([], [[]]):
         with pytest.raises(InputError, match="at least one"):
-            contact_sheet(empty)
+            contact_sheet(empty, height=24)
