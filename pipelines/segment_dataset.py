@@ -75,7 +75,7 @@ def segment_clips(dataset: str, spec: PredictorSpec, redo: bool) -> dict[str, An
         def report(clip: StoredClip, done: int, total: int) -> None:
             nonlocal num_frames
             seconds = time.monotonic() - began
-            num_frames = num_frames + clip.num_frames
+            num_frames += clip.num_frames
             left = timedelta(seconds=round(seconds / done * (total - done)))
             progress(done, total, f"clips, {num_frames / seconds:.1f} frames/s, {left} left, {clip.clip}")
 

@@ -28,7 +28,7 @@ PACKAGES = (
 
 SUBPACKAGES = {
     "training": ("data", "detector", "plans", "state", "loop", "driver", "adaptation"),
-    "segmentation": ("objects", "provenance", "measures", "results", "runs", "mask_commits", "dataset"),
+    "segmentation": ("upgrade", "objects", "provenance", "measures", "results", "runs", "dataset"),
     "review": ("corrections", "local_edits", "prompted", "session"),
 }
 """The contents of the large packages, likewise."""

@@ -45,51 +45,7 @@ from tasks.storage.location import location, prove_writable
 from tasks.storage.retries import is_transient, with_retries
 from tasks.training.data.teachers import TEACHERS, teacher_key
 
-# Commits the masks that workers have written, in batches and beside the loop that hands out clips.
-
 _MAX_TIME_FRACTION = 0.1  # spent on commits, each of which reads the log of the whole table
-
-
-class MaskCommitter:
-    """Commits in a thread every ``interval_seconds``, or more rarely if the table is large. Call ``flush`` last."""
-
-    def __init__(self, dataset_uri: str, interval_seconds: float) -> None:
-        self._uri = dataset_uri
-        self._interval_seconds = interval_seconds
-        self._due = time.monotonic() + interval_seconds
-        self._uncommitted: list[WrittenMasks] = []
-        self._thread = ThreadPoolExecutor(1, "commit")
-        self._running: Future[None] | None = None
-
-    def add(self, masks: WrittenMasks) -> None:
-        """Accept the masks of a clip. Raises the error of an earlier commit, whose masks the next one includes."""
-        self._uncommitted.append(masks)
-        if self._running and not self._running.done():
-            return
-        self._wait()
-        if time.monotonic() >= self._due:
-            self._running = self._thread.submit(self._commit)
-
-    def flush(self) -> None:
-        """Commit all masks that were added."""
-        self._wait()
-        self._commit()
-
-    def _wait(self) -> None:
-        if running := self._running:
-            self._running = None
-            running.result()
-
-    def _commit(self) -> None:
-        batch = list(self._uncommitted)
-        started = time.monotonic()
-        with_retries(lambda: publish_masks(self._uri, batch))
-        del self._uncommitted[: len(batch)]
-        self._due = started + max(self._interval_seconds, (time.monotonic() - started) / _MAX_TIME_FRACTION)
-
-
-# Segments the clips of a dataset and stores the results in its masks table.
-
 PUBLISH_SECONDS = 30.0
 _HASH_DIGITS = 12
 _STORED_NAMES = {
@@ -129,6 +85,44 @@ class SegmentedDataset:
     num_there: int = 0
     failed: dict[str, str] = field(default_factory=dict)
     warnings: dict[str, str] = field(default_factory=dict)
+
+
+class MaskCommitter:
+    """Commits in a thread every ``interval_seconds``, or more rarely if the table is large. Call ``flush`` last."""
+
+    def __init__(self, dataset_uri: str, interval_seconds: float) -> None:
+        self._uri = dataset_uri
+        self._interval_seconds = interval_seconds
+        self._due = time.monotonic() + interval_seconds
+        self._uncommitted: list[WrittenMasks] = []
+        self._thread = ThreadPoolExecutor(1, "commit")
+        self._running: Future[None] | None = None
+
+    def add(self, masks: WrittenMasks) -> None:
+        """Accept the masks of a clip. Raises the error of an earlier commit, whose masks the next one includes."""
+        self._uncommitted.append(masks)
+        if self._running and not self._running.done():
+            return
+        self._wait()
+        if time.monotonic() >= self._due:
+            self._running = self._thread.submit(self._commit)
+
+    def flush(self) -> None:
+        """Commit all masks that were added."""
+        self._wait()
+        self._commit()
+
+    def _wait(self) -> None:
+        if running := self._running:
+            self._running = None
+            running.result()
+
+    def _commit(self) -> None:
+        batch = list(self._uncommitted)
+        started = time.monotonic()
+        with_retries(lambda: publish_masks(self._uri, batch))
+        del self._uncommitted[: len(batch)]
+        self._due = started + max(self._interval_seconds, (time.monotonic() - started) / _MAX_TIME_FRACTION)
 
 
 def mask_method(spec: PredictorSpec) -> MaskMethod:
@@ -187,14 +181,12 @@ def segment_dataset(
             "run this again when they can be downloaded, or set GWM_FEATURES=none to do without"
         )
     snapshot = with_retries(lambda: open_dataset(uri))
-    dataset = snapshot.pin
-    clips = snapshot.clips
     method = mask_method(spec)
-    found = SegmentedDataset(uri=dataset.uri, version=dataset.version, method=method)
-    work = _Work(dataset=dataset, clips=clips, spec=spec, found=found, settings=settings, redo=redo, on_clip=on_clip)
+    found = SegmentedDataset(uri=snapshot.pin.uri, version=snapshot.pin.version, method=method)
+    work = _Work(snapshot.pin, snapshot.clips, spec, found, settings, redo, on_clip)
     with_retries(lambda: _copy_renamed(snapshot, method, redo))
     with_retries(work.do_rest)
-    found.num_there = len(clips) - found.num_made - len(found.failed)
+    found.num_there = len(snapshot.clips) - found.num_made - len(found.failed)
     if found.failed and not found.num_made + found.num_there:
         reasons = "; ".join(f"{name}: {reason}" for name, reason in found.failed.items())
         raise DatasetError(f"no clip of {uri} could be segmented: {reasons}")
@@ -229,7 +221,7 @@ def mask_clip(
 ) -> tuple[WrittenMasks, str | None]:
     """Segment one clip and write its masks without publishing them; return them with the warning, if there is one.
 
-    The windows ``labelled`` of the clip get its masks as their pseudo-labels.
+    Those of the windows ``labelled`` that lie in the clip get its masks as their pseudo-labels.
     """
     # a shared reader would cache every footer
     reader = FrameReader.of_clip(dataset, clip)
@@ -238,26 +230,13 @@ def mask_clip(
     chunks = store.chunks(repr(clip.key), loaded.predictor, footage) if store else None
     with closing(predict_clip(loaded.predictor, footage, chunks)) as frames:
         predictions: Iterable[FramePrediction] = (found for _, found in findings.collect(frames))
-        if labelled:
-            predictions = storing_pseudo_labels(predictions, labelled, teacher_key(loaded.spec.preset.name))
+        if windows := [window for window in labelled if window.clip.key == clip.key]:
+            predictions = storing_pseudo_labels(predictions, windows, teacher_key(loaded.spec.preset.name))
         masks = write_masks(dataset.uri, clip, method, (found.ids for found in predictions))
     return masks, findings.warning(loaded.predictor.config.track_filter)
 
 
-def _mask_and_label(
-    dataset: DatasetPin,
-    method: MaskMethod,
-    labelled: Sequence[Window],
-    store: ChunkStore | None,
-    loaded: LoadedPredictor,
-    clip: StoredClip,
-) -> tuple[WrittenMasks, str | None]:
-    return mask_clip(
-        dataset, method, loaded, clip, [window for window in labelled if window.clip.key == clip.key], store
-    )
-
-
-@dataclass(kw_only=True)
+@dataclass
 class _Work:
     """Segments the clips that still lack masks, and counts them in ``found`` across retries."""
 
@@ -290,7 +269,7 @@ class _Work:
             map_items(
                 self.spec,
                 list(self._left.values()),
-                partial(_mask_and_label, self.dataset, self.found.method, windows, store),
+                partial(mask_clip, self.dataset, self.found.method, labelled=windows, store=store),
                 self._take,
                 self.settings,
                 writes={"the dataset": uri},

@@ -71,18 +71,15 @@ def _rounded(share: float) -> float:
 
 
 class FrameMeasures:
-    """Context manager that measures a clip's frames in order and streams the results to a file in its folder."""
+    """Measures a clip's frames in order and streams the results to a file in its folder."""
 
     def __init__(self, folder: Path) -> None:
-        self._path = folder / _FRAMES_FILE
+        self._file = (folder / _FRAMES_FILE).open("w", encoding="utf-8")
         self._before: Ids | None = None
-
-    def __enter__(self) -> FrameMeasures:
-        self._file = self._path.open("w", encoding="utf-8")
         self._write(stamped({}))
-        return self
 
-    def __exit__(self, *error: object) -> None:
+    def close(self) -> None:
+        """Close the file."""
         self._file.close()
 
     def add(self, seconds: float, ids: Ids) -> None:

@@ -8,9 +8,10 @@ the DAVIS palette, or 16-bit grey if the frame has an id above 255.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from pathlib import Path
+from typing import BinaryIO
 
 import numpy as np
 from PIL import Image
@@ -18,6 +19,7 @@ from PIL import Image
 from model.masks.ids import Extent, object_extents
 from model.masks.shapes import Ids
 from tasks.base.release import refuse_newer
+from tasks.segmentation.upgrade import label_folder
 from tasks.visualisation.pictures import palette_colour
 
 OBJECT_FOLDER = "objects"
@@ -58,13 +60,11 @@ class ObjectTally:
     def __init__(self) -> None:
         self._seen: dict[int, tuple[int, int, int, float]] = {}  # first and last frame, frame count, sum of areas
 
-    def add(self, frame: int, ids: Ids, extents: Mapping[int, Extent] | None = None) -> Mapping[int, Extent]:
-        """Add the next frame, and return the extent of each object in it, which the caller may know already."""
-        extents = object_extents(ids) if extents is None else extents
+    def add(self, frame: int, extents: Mapping[int, Extent], num_pixels: int) -> None:
+        """Add the objects of the next frame, which has ``num_pixels`` in all."""
         for number, extent in extents.items():
             first, _, count, total = self._seen.get(number, (frame, frame, 0, 0.0))
-            self._seen[number] = first, frame, count + 1, total + extent.area / ids.size
-        return extents
+            self._seen[number] = first, frame, count + 1, total + extent.area / num_pixels
 
     def objects(self, confidence: Mapping[int, float | None]) -> tuple[FoundObject, ...]:
         """Return the objects seen so far, sorted by id."""
@@ -81,13 +81,21 @@ class ObjectTally:
         )
 
 
+def measure_objects(label_maps: Iterable[Ids], confidence: Mapping[int, float | None]) -> tuple[FoundObject, ...]:
+    """Return the objects in the label maps of all frames of a clip."""
+    tally = ObjectTally()
+    for frame, ids in enumerate(label_maps):
+        tally.add(frame, object_extents(ids), ids.size)
+    return tally.objects(confidence)
+
+
 def object_boxes(ids: Ids) -> dict[int, tuple[int, int, int, int]]:
     """Return left, top, width and height of each object of an id map, sorted by id."""
     return {n: (e.left, e.top, e.right - e.left, e.bottom - e.top) for n, e in object_extents(ids).items()}
 
 
 def read_objects(result: Path) -> tuple[FoundObject, ...]:
-    """Return the objects of a result folder. In results of early releases, the whole foreground is one object."""
+    """Return the objects of a result folder. They are measured if its record does not list them."""
     record = json.loads((result / "result.json").read_bytes())
     refuse_newer(record.get("format", 1), WIDE_IDS_FORMAT, str(result), record.get("release"))
     if "objects" in record:
@@ -95,20 +103,16 @@ def read_objects(result: Path) -> tuple[FoundObject, ...]:
         return tuple(
             FoundObject(**{key: value for key, value in found.items() if key in known}) for found in record["objects"]
         )
-    tally = ObjectTally()
-    for frame, ids in enumerate(read_clip_ids(result)):
-        tally.add(frame, ids)
-    return tally.objects({})
+    return measure_objects(read_clip_ids(result), {})
 
 
 def read_clip_ids(result: Path) -> Iterator[Ids]:
     """Yield the label map of each frame of a result folder."""
-    folder = place if (place := result / OBJECT_FOLDER).exists() else result / "masks"
-    return map(read_ids, sorted(folder.iterdir(), key=lambda path: int(path.stem)))
+    return map(read_ids, sorted(label_folder(result).iterdir(), key=lambda path: int(path.stem)))
 
 
-def read_ids(path: Path) -> Ids:
+def read_ids(file: Path | BinaryIO) -> Ids:
     """Read a label map. A binary mask gives id 1 for the foreground."""
-    with Image.open(path) as image:
+    with Image.open(file) as image:
         ids = np.asarray(image)
         return ids if image.mode in ("P", "I;16") else (ids > 0).astype(np.uint8)

@@ -13,7 +13,7 @@ The record has no timestamp of its own, so the same footage and model give byte-
 from __future__ import annotations
 
 import json
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 
@@ -22,15 +22,17 @@ from tasks.base.errors import InputError
 from tasks.base.local_paths import hide_path, restore_path
 from tasks.base.release import refuse_newer
 from tasks.decoding.images import load_picture
-from tasks.footage.identity import video_id
 from tasks.footage.search import FootageItem
 from tasks.registry.code_version import code_version
-from tasks.registry.model_files import LoadedModel, Provenance
+from tasks.registry.model_files import Provenance
+
+if TYPE_CHECKING:
+    from tasks.prediction.spec import LoadedPredictor
 
 PROVENANCE_FILE = "provenance.json"
 CHUNK = "gwm"
 
-_Uri = Annotated[str, AfterValidator(conceal)]  # also in the records of earlier releases
+_Uri = Annotated[str, AfterValidator(conceal)]  # on reading too, since a stored URI may hold a secret
 
 
 class MaskModel(BaseModel):
@@ -88,37 +90,25 @@ class MaskProvenance(BaseModel):
         return record
 
 
-def provenance_of(
-    item: FootageItem,
-    model: LoadedModel,
-    reference: str | None,
-    *,
-    adapted_steps: int | None,
-    crf: str | None,
-    supervised_model: str | None = None,
-    source_sha256: str | None = None,
-) -> MaskProvenance:
-    """Return the provenance for the masks of ``item``. Without ``source_sha256``, reads the footage to hash it.
-
-    ``reference`` is the user's model reference; None uses the model's folder. Raises FootageError for unreadable
-    footage.
-    """
+def provenance_of(item: FootageItem, source_sha256: str, loaded: LoadedPredictor) -> MaskProvenance:
+    """Return the provenance for the masks that a predictor makes of ``item``, without any adaptation to it."""
+    model = loaded.model
+    preset = loaded.spec.preset
     return MaskProvenance(
-        format=3 if supervised_model else 1,
+        format=3 if preset.supervised_model else 1,
         project_version=code_version(),
         clip=item.clip,
         source=item.uri,
-        source_sha256=source_sha256 or video_id(item),
+        source_sha256=source_sha256,
         model=MaskModel(
-            reference=reference or model.uri,
+            reference=loaded.spec.reference or model.uri,
             uri=model.uri,
             weights_sha256=model.weights_sha256,
             experiment=model.experiment.name,
             provenance=model.provenance,
         ),
-        adapted_steps=adapted_steps,
-        crf=crf,
-        supervised_model=supervised_model,
+        crf=preset.crf,
+        supervised_model=preset.supervised_model,
     )
 
 

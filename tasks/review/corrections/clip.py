@@ -49,7 +49,7 @@ from tasks.review.corrections.prediction import PREDICTED_FOLDER, UncorrectedObj
 from tasks.segmentation.measures import small
 from tasks.segmentation.objects import read_ids
 from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
-from tasks.segmentation.results.finished import cache_key_of
+from tasks.segmentation.results.finished import read_any_summary
 from tasks.segmentation.results.gallery import refresh_gallery
 from tasks.segmentation.results.result_folder import CORRECTIONS_FILE, CORRECTIONS_FOLDER, RESULT_FILE, ResultFolder
 from tasks.storage.location import location
@@ -80,7 +80,7 @@ class ClipReview:
         self._effects: dict[str, Effect] = {}
         self._undone: list[tuple[Correction, Effect | None]] = []
         self._changes: list[Span] = []  # the frames that each revision changed
-        self._segmentation = cache_key_of(folder)
+        self._segmentation = read_any_summary(folder)[0]
         self._file_content = b""  # corrections.json as last read or written, to detect other writers
         self._read()
         self.size = self.predicted_ids(0).shape

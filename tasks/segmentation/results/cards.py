@@ -18,7 +18,7 @@ class ClipCard:
     Attributes:
         name: Name of its result folder.
         object_names: The distinct names that objects were given in ``gwm review``.
-        size: Height and width. None in results of the first release, as is ``mean_share``.
+        size: Height and width. None for a result without a summary, as is ``mean_share``.
         mean_share: Mean foreground fraction of a frame.
         doubt: A warning that says why the masks may be wrong and what to try.
         signs: Further warnings, each with the fraction of frames that it affects.

@@ -12,18 +12,17 @@ import numpy as np
 import torch
 
 from model.foreground.choose import Grouping
-from model.masks.ids import ids_in
+from model.masks.ids import object_extents
 from model.masks.shapes import Ids
 from tasks.base.errors import FootageError
 from tasks.footage.frames import DecodeOptions, iterate_frames
 from tasks.footage.search import FootageItem
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance
-from tasks.segmentation.results.finished import read_any_summary
+from tasks.segmentation.results.finished import objects_of, read_any_summary, write_records
 from tasks.segmentation.results.formats import add_formats
-from tasks.segmentation.results.records import objects_of, write_records
 from tasks.segmentation.results.relink import footage_of
 from tasks.segmentation.results.result_folder import FOOTAGE_FILE, RESULT_FILE
-from tasks.segmentation.results.write import ClipSummary, DrawnFrame, SegmentedFrame, write_drawn
+from tasks.segmentation.results.write import ClipSummary, DrawnFrame, write_clip
 from tasks.visualisation.pictures import objects_overlay
 
 _SEGMENTS_STRIDE = 4  # downsampling of the segments shown on the page
@@ -66,7 +65,7 @@ def write_corrected(
     origin = _with_correction(origin, is_corrected=clip.record is not None)
     request, before = read_any_summary(result)
     decode = DecodeOptions(max_side=max(clip.size), assumed_frame_rate=before.assumed_frame_rate if before else None)
-    summary = write_drawn(item, _draw(item, decode, clip, before), folder, decode, provenance=origin, on_frame=on_frame)
+    summary = write_clip(item, _draw(item, decode, clip, before), folder, decode, provenance=origin, on_frame=on_frame)
     if summary.num_frames != clip.num_frames:
         raise _changed(item, clip, f"{summary.num_frames}")
     summary = replace(_named(summary, clip.names), doubt=clip.doubt)
@@ -128,13 +127,17 @@ def _draw(
             raise _changed(item, clip, "more")
         ids = clip.ids(frame.index)
         mask = ids > 0
+        extents = object_extents(ids)
         numbered = numbered or bool(ids.max() > 1)
         small = torch.from_numpy(mask[::_SEGMENTS_STRIDE, ::_SEGMENTS_STRIDE].astype(np.float32))
-        each = SegmentedFrame(
+        yield DrawnFrame(
             frame=frame,
+            mask=mask,
+            ids=ids,
+            extents=extents,
+            overlay=objects_overlay(frame.image, ids, numbered=numbered, extents=extents),
             probabilities=torch.stack([1 - small, small]),
             grouping=pieces.get(frame.index, pieces[0]),
             first=frame.index in pieces,
-            confidence={number: clip.confidence.get(number, _MANUAL_CONFIDENCE) for number in ids_in(ids)},
+            confidence={number: clip.confidence.get(number, _MANUAL_CONFIDENCE) for number in extents},
         )
-        yield each, mask, ids, objects_overlay(frame.image, ids, numbered=numbered)

@@ -1,23 +1,32 @@
-"""Summaries of finished clips. They let a later run skip those clips and still list them on the overview page."""
+"""Writes the page and the JSON records of a finished clip, and reads them back.
+
+Its summary lets a later run skip the clip and still list it on the overview page.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Any
 
 from pydantic import TypeAdapter
 
-from tasks.base.credentials import conceal, reveal_all
+from model.masks.ids import MAX_8_BIT_ID
+from tasks.base.credentials import conceal, map_strings, reveal_all
 from tasks.base.errors import NewerReleaseError, StorageError
-from tasks.base.local_paths import hide_path
-from tasks.base.release import stamped, unstamped
+from tasks.base.local_paths import hide_path, remember_paths, without_folder
+from tasks.base.release import VERSION, stamped, unstamped
+from tasks.registry.model_files import LoadedModel
 from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
+from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, places_of
 from tasks.segmentation.results.cards import ClipCard, card_of
-from tasks.segmentation.results.result_folder import CORRECTIONS_FILE, POSTER_FILE, RESULT_FILE
+from tasks.segmentation.results.result_folder import CORRECTIONS_FILE, PAGE_FILE, POSTER_FILE, RESULT_FILE
 from tasks.segmentation.results.write import MASK_FOLDER, ClipSummary
+from tasks.segmentation.upgrade import upgraded_summary
 from tasks.storage.location import Location, location
 from tasks.visualisation.pages import jpeg_of
 
@@ -28,6 +37,66 @@ _Summary = TypeAdapter(ClipSummary)
 def cache_key(*parts: object) -> str:
     """Return a cache key: the hash of everything that a result depends on, given as plain values."""
     return hashlib.sha256(reveal_all(repr(parts)).encode()).hexdigest()
+
+
+def write_records(
+    folder: Path, summary: ClipSummary, record: Mapping[str, Any], origin: MaskProvenance, request: str
+) -> None:
+    """Write a clip's page, ``result.json`` (``record``), provenance and summary (``request`` is its cache key)."""
+    if any(each.id > MAX_8_BIT_ID for each in summary.objects):
+        record = {**record, "format": WIDE_IDS_FORMAT}
+    if origin.supervised_model:
+        foreground = {**record["foreground"], "label_free": False}
+        record = {**record, "foreground": foreground, "supervised_model": origin.supervised_model}
+    record = {**record, **{key: map_strings(record[key], hide_path) for key in ("source", "model") if key in record}}
+    model = origin.model.model_copy(update={"reference": without_folder(origin.model.reference)})
+    page = replace(summary, source=without_folder(summary.source)).to_html(
+        model, origin.supervised_model, record.get("review")
+    )
+    (folder / PAGE_FILE).write_text(page, encoding="utf-8")
+    (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
+    (folder / PROVENANCE_FILE).write_text(origin.to_json(), encoding="utf-8")
+    write_summary(folder, request, summary)
+    if origin.corrected:  # the paths may be new to this GWM_HOME, as when the footage has moved
+        places = places_of(origin.model.reference, origin.model.uri, origin.model.provenance)
+        remember_paths([summary.source, origin.source, *places])
+
+
+def record_of(summary: ClipSummary, model: LoadedModel) -> dict[str, Any]:
+    """Return the content of ``result.json``."""
+    return {
+        "format": 1,
+        "release": VERSION,
+        "clip": summary.name,
+        "source": summary.source,
+        "num_frames": summary.num_frames,
+        "num_empty_frames": summary.num_empty_frames,
+        "files": summary.files,
+        "damaged_frames": list(summary.damaged),
+        "assumed_frame_rate": summary.assumed_frame_rate,
+        "notices": list(summary.notices),
+        "foreground": {"segments": list(summary.foreground), "rule": summary.rule, "label_free": True},
+        "pieces": [
+            {"first_frame": first, "segments": list(choice.segments), "rule": choice.rule}
+            for first, choice in summary.pieces
+        ],
+        "objects": objects_of(summary),
+        "crf": summary.crf,
+        "doubt": summary.doubt,
+        "model": {
+            "uri": model.uri,
+            "weights_sha256": model.weights_sha256,
+            "experiment": model.experiment.name,
+            "provenance": model.provenance.model_dump(mode="json"),
+        },
+        "adaptation": asdict(summary.adaptation) if summary.adaptation else None,
+        "seconds": round(summary.seconds, 2),
+    }
+
+
+def objects_of(summary: ClipSummary) -> list[dict[str, Any]]:
+    """Return the objects as ``result.json`` lists them."""
+    return [{**asdict(each), "colour": each.colour} for each in summary.objects]
 
 
 def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:
@@ -56,13 +125,8 @@ def read_summary(result: Location) -> tuple[str, ClipSummary] | None:
 
 
 def read_any_summary(result: Path) -> tuple[str, ClipSummary | None]:
-    """Return the cache key and summary of a result, whatever its options. Early releases wrote neither."""
+    """Return the cache key and summary of a result, whatever its options; ``("", None)`` if it has none."""
     return _read(location(result)) or ("", None)
-
-
-def cache_key_of(result: Path) -> str:
-    """Return the cache key of a result; empty for early releases."""
-    return read_any_summary(result)[0]
 
 
 def cuts_of(result: Path) -> tuple[int, ...]:
@@ -74,10 +138,7 @@ def cuts_of(result: Path) -> tuple[int, ...]:
 def _read(result: Location) -> tuple[str, ClipSummary] | None:
     file = result / SUMMARY_FILE
     try:
-        record = json.loads(file.read_bytes())
-        if isinstance(record, list):  # legacy format
-            record = dict(zip(("request", "summary"), record, strict=True))
-        record = unstamped(record, file.uri, known=WIDE_IDS_FORMAT)
+        record = unstamped(upgraded_summary(json.loads(file.read_bytes())), file.uri, known=WIDE_IDS_FORMAT)
         summary = _Summary.validate_json(json.dumps(record["summary"]))
         return str(record["request"]), replace(summary, source=conceal(summary.source))
     except NewerReleaseError:
@@ -99,7 +160,7 @@ def has_manual_work(result: Location) -> bool:
 
 
 def read_card(result: Location, written: float) -> ClipCard | None:
-    """Return the card of a result written at Unix time ``written``, and add the poster file that early releases lack.
+    """Return the card of a result written at Unix time ``written``, and write its poster file if that is missing.
 
     Returns None if the folder has disappeared or another program wrote its ``RESULT_FILE``.
     """

@@ -22,12 +22,11 @@ from __future__ import annotations
 import csv
 import json
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Any
 
 import cv2
 import numpy as np
@@ -48,79 +47,18 @@ from tasks.prediction.clips import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
 from tasks.segmentation.results.videos import open_video
 from tasks.segmentation.results.write import ClipSummary
-from tasks.visualisation.video import Codec, VideoWriter
-
-# Exports with one row per object and frame: MOTChallenge text, and CSV for spreadsheets.
-
-_COLUMNS = "frame,time_seconds,id,left,top,width,height,centroid_x,centroid_y,area,confidence,name"
-_FORMULA_AFTER_SEPARATOR = re.compile(r'(?<=[;\t\r\n])(?=\s*["=+@-])')
-
-
-class MotWriter:
-    """Writes ``frame,id,left,top,width,height,confidence,-1,-1,-1``, where frames and pixels count from 1.
-
-    The last three columns are world coordinates, which 2D tracking leaves at -1. An unknown confidence is 1.
-
-    This is the layout of a tracker's result, also after ``gwm review``. It cannot serve as ground truth: in a
-    ``gt.txt``, TrackEval reads column 7 as a flag, which drops rows below 1, and column 8 as a class, which -1 is not.
-    """
-
-    def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
-        self._file = file
-        self._objects = objects
-
-    def write(self, frame: Frame, ids: Ids) -> None:
-        """Append the rows of a frame."""
-        for number, region in regions_in(ids).items():
-            left, top, width, height = region.xywh
-            confidence = self._objects[number].confidence
-            score = 1 if confidence is None else round(confidence, 4)
-            self._file.write(f"{frame.index + 1},{number},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n")
-
-
-class CsvWriter:
-    """Writes a table with a header. Frames and pixels count from 0, as in ``objects/`` and COCO."""
-
-    def __init__(self, file: TextIO, objects: Mapping[int, FoundObject]) -> None:
-        file.write("\N{BYTE ORDER MARK}")  # without it, Excel assumes the system's code page instead of UTF-8
-        self._rows = csv.writer(file)
-        self._objects = objects
-        self._rows.writerow(_COLUMNS.split(","))
-
-    def write(self, frame: Frame, ids: Ids) -> None:
-        """Append the rows of a frame."""
-        for number, region in regions_in(ids).items():
-            found = self._objects[number]
-            geometry = (*region.xywh, *(round(float(axis.mean()), 2) for axis in region.pixels()), region.area)
-            confidence = "" if found.confidence is None else round(found.confidence, 4)
-            name = spreadsheet_text(found.name) if found.name else ""
-            self._rows.writerow([frame.index, round(frame.time_seconds, 4), number, *geometry, confidence, name])
-
-
-def spreadsheet_text(name: str) -> str:
-    """Prefix an apostrophe to a name that a spreadsheet could read as a formula, number, date or boolean.
-
-    CSV quotes do not prevent these conversions. Month names depend on the locale ("mars 2" is a date in French), so
-    every name with a digit is escaped. Some locales split rows at semicolons, so a formula after one is escaped too.
-    """
-    plain = name[0].isalpha() and not any(map(str.isnumeric, name)) and name.strip().lower() not in ("true", "false")
-    return ("" if plain else "'") + _FORMULA_AFTER_SEPARATOR.sub("'", name)
-
-
-# Exports a clip's objects for other tools, as files next to ``masks/``.
+from tasks.visualisation.video import Codec
 
 IMAGE_FORMATS = ("cutout", "green", "rgba")
 """Formats that can be restricted to selected objects. The others always contain all objects."""
 
 MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *IMAGE_FORMATS)
 
-
 _CATEGORY = {"id": 1, "name": "foreground", "supercategory": "object"}
 _VIDEOS: dict[str, tuple[str, Codec]] = {"green": ("green.mp4", "h264"), "cutout": ("cutout.mov", "prores")}
-_TABLES: dict[str, tuple[str, type[MotWriter | CsvWriter]]] = {
-    "mot": ("mot.txt", MotWriter),
-    "csv": ("objects.csv", CsvWriter),
-}
+_TABLES = {"mot": "mot.txt", "csv": "objects.csv"}
+_COLUMNS = "frame,time_seconds,id,left,top,width,height,centroid_x,centroid_y,area,confidence,name"
+_FORMULA_AFTER_SEPARATOR = re.compile(r'(?<=[;\t\r\n])(?=\s*["=+@-])')
 _GREEN = (0, 177, 64)  # chroma key green
 _NO_IMAGE = np.zeros((0, 0, 3), np.uint8)
 
@@ -184,24 +122,19 @@ class FormatWriter:
         self._item = item
         self._folder = folder
         self._formats = formats
-        self._tables = [name for name in formats if name not in IMAGE_FORMATS]
-        self._frames = list[Frame]()
         self._decode = decode
-        alpha = stack.enter_context(closing(SourceAlpha(item, decode)))
-        shown = (chosen for name, chosen in formats.items() if name in IMAGE_FORMATS)
-        self._cut_outs = {chosen: _CutOutWriter(chosen, alpha) for chosen in shown}
-        for name, chosen in formats.items():
-            if name == "rgba":
-                (folder / name).mkdir(exist_ok=True)
-                self._cut_outs[chosen].outputs.append(partial(_write_picture, folder / name))
-            elif name in _VIDEOS:
-                file_name, codec = _VIDEOS[name]
-                video = open_video(folder / file_name, item, decode, codec, keep_timecode=True)
-                self._cut_outs[chosen].outputs.append(partial(_write_video, stack.enter_context(video), name))
-                if item.kind == "image":
-                    self._cut_outs[chosen].outputs.append(
-                        partial(_write_photo, folder / f"{item.clip}-{name}.png", name)
-                    )
+        self._has_tables = any(name not in IMAGE_FORMATS for name in formats)
+        self._frames = list[Frame]()
+        self._alpha = stack.enter_context(closing(SourceAlpha(item, decode)))
+        self._shown = {name: chosen for name, chosen in formats.items() if name in IMAGE_FORMATS}
+        self._mattings = {chosen: VideoMatting() for chosen in self._shown.values()}  # shared by equal selections
+        self._videos = {
+            name: stack.enter_context(open_video(folder / file_name, item, decode, codec, keep_timecode=True))
+            for name, (file_name, codec) in _VIDEOS.items()
+            if name in formats
+        }
+        if "rgba" in formats:
+            (folder / "rgba").mkdir(exist_ok=True)
 
     def collect(self, frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[tuple[Frame, FramePrediction]]:
         """Write the frames while yielding them unchanged."""
@@ -211,67 +144,58 @@ class FormatWriter:
 
     def write(self, frame: Frame, ids: Ids | None = None) -> None:
         """Add the next frame. Its label map is read from the folder if it is needed and not given."""
-        for cut_out in self._cut_outs.values():
-            cut_out.write(frame, self._stored_ids(frame) if ids is None else ids)
-        if self._tables:
+        for chosen, matting in self._mattings.items():
+            ids = self._stored_ids(frame) if ids is None else ids
+            rgba = self._alpha.restore(frame, matting.cut_out(frame.image, np.isin(ids, chosen) if chosen else ids > 0))
+            for name, shown in self._shown.items():
+                if shown == chosen:
+                    self._write_cut_out(name, frame, rgba)
+        if self._has_tables:
             self._frames.append(replace(frame, image=_NO_IMAGE, jpeg=None, annotation=None))
 
     def finish(self, summary: ClipSummary, on_frame: Callable[[int], None] = lambda done: None) -> ClipSummary:
         """Write the tables, and return the summary with all formats. ``on_frame`` receives the frames done so far."""
         objects = {each.id: each for each in summary.objects}
-        needs_clock = "csv" in self._tables and summary.assumed_frame_rate is None
+        needs_clock = "csv" in self._formats and summary.assumed_frame_rate is None
         clock = capture_clock(self._item, self._decode.limits()) if needs_clock else None
+        documents = [name for name in ("coco", "ytvis") if name in self._formats]
+        encoded = _JsonWriter(self._item)
         with ExitStack() as stack:
-            documents = [
-                _JsonWriter(self._folder / f"{name}.json", self._item, name)
-                for name in self._tables
-                if name not in _TABLES
-            ]
-            writers: list[_JsonWriter | MotWriter | CsvWriter] = [*documents]
-            for file_name, table in (_TABLES[name] for name in self._tables if name in _TABLES):
-                file = stack.enter_context((self._folder / file_name).open("w", encoding="utf-8", newline=""))
-                writers.append(table(file, objects))
+            files = {
+                name: stack.enter_context((self._folder / file_name).open("w", encoding="utf-8", newline=""))
+                for name, file_name in _TABLES.items()
+                if name in self._formats
+            }
+            if "csv" in files:  # without the mark, Excel assumes the system's code page instead of UTF-8
+                files["csv"].write(f"\N{BYTE ORDER MARK}{_COLUMNS}\r\n")
             for frame in self._frames:
                 ids = self._stored_ids(frame)
-                for writer in writers:
-                    writer.write(replace(frame, time_seconds=clock(frame)) if clock else frame, ids)
+                regions = regions_in(ids)
+                seconds = clock(frame) if clock else frame.time_seconds
+                if "mot" in files:
+                    files["mot"].writelines(_mot_line(frame.index, objects[n], each) for n, each in regions.items())
+                if "csv" in files:
+                    rows = (_csv_row(frame.index, seconds, objects[n], each) for n, each in regions.items())
+                    csv.writer(files["csv"]).writerows(rows)
+                if documents:
+                    encoded.add(frame, regions, ids.shape)
                 on_frame(frame.index + 1)
-        for document in documents:
-            document.finish(objects)
+        for name in documents:
+            encoded.write(self._folder, name, objects)
         return replace(summary, formats={**summary.formats, **self._formats})
+
+    def _write_cut_out(self, name: str, frame: Frame, rgba: Image) -> None:
+        if name == "rgba":
+            _write_png(self._folder / name / f"{frame.index:05d}.png", rgba)
+            return
+        picture = over_colour(rgba, _GREEN) if name == "green" else rgba
+        self._videos[name].write(picture, frame.time_seconds)
+        if self._item.kind == "image":
+            photo = cv2.cvtColor(picture, cv2.COLOR_RGB2RGBA) if name == "green" else picture
+            _write_png(self._folder / f"{self._item.clip}-{name}.png", photo)
 
     def _stored_ids(self, frame: Frame) -> Ids:
         return read_ids(self._folder / OBJECT_FOLDER / f"{frame.index:05d}.png")
-
-
-class _CutOutWriter:
-    """Mattes the chosen objects once per frame, and passes the RGBA image to each of ``outputs``."""
-
-    def __init__(self, chosen: Collection[int], alpha: SourceAlpha) -> None:
-        self._alpha = alpha
-        self.outputs: list[Callable[[Frame, Image], None]] = []
-        self._chosen = list(chosen)
-        self._matting = VideoMatting()
-
-    def write(self, frame: Frame, ids: Ids) -> None:
-        rgba = self._matting.cut_out(frame.image, np.isin(ids, self._chosen) if self._chosen else ids > 0)
-        rgba = self._alpha.restore(frame, rgba)
-        for output in self.outputs:
-            output(frame, rgba)
-
-
-def _write_video(video: VideoWriter, name: str, frame: Frame, rgba: Image) -> None:
-    """Append the objects on a transparent or green background."""
-    video.write(over_colour(rgba, _GREEN) if name == "green" else rgba, frame.time_seconds)
-
-
-def _write_picture(folder: Path, frame: Frame, rgba: Image) -> None:
-    _write_png(folder / f"{frame.index:05d}.png", rgba)
-
-
-def _write_photo(path: Path, name: str, frame: Frame, rgba: Image) -> None:
-    """Write the objects of a single image on a transparent or green background."""
-    _write_png(path, cv2.cvtColor(over_colour(rgba, _GREEN), cv2.COLOR_RGB2RGBA) if name == "green" else rgba)
 
 
 def _write_png(path: Path, rgba: Image) -> None:
@@ -281,34 +205,65 @@ def _write_png(path: Path, rgba: Image) -> None:
     path.write_bytes(encoded.tobytes())
 
 
-class _JsonWriter:
-    """Run-length encoded masks of all objects in one JSON document."""
+def _mot_line(frame: int, found: FoundObject, region: Region) -> str:
+    """Return ``frame,id,left,top,width,height,confidence,-1,-1,-1``, where frames and pixels count from 1.
 
-    def __init__(self, path: Path, item: FootageItem, name: str) -> None:
-        self._path = path
+    The last three columns are world coordinates, which 2D tracking leaves at -1. An unknown confidence is 1.
+
+    This is the layout of a tracker's result, also after ``gwm review``. It cannot serve as ground truth: in a
+    ``gt.txt``, TrackEval reads column 7 as a flag, which drops rows below 1, and column 8 as a class, which -1 is not.
+    """
+    left, top, width, height = region.xywh
+    score = 1 if found.confidence is None else round(found.confidence, 4)
+    return f"{frame + 1},{found.id},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n"
+
+
+def _csv_row(frame: int, seconds: float, found: FoundObject, region: Region) -> list[object]:
+    """Return the values of ``_COLUMNS``. Frames and pixels count from 0, as in ``objects/`` and COCO."""
+    geometry = (*region.xywh, *(round(float(axis.mean()), 2) for axis in region.pixels()), region.area)
+    confidence = "" if found.confidence is None else round(found.confidence, 4)
+    name = spreadsheet_text(found.name) if found.name else ""
+    return [frame, round(seconds, 4), found.id, *geometry, confidence, name]
+
+
+def spreadsheet_text(name: str) -> str:
+    """Prefix an apostrophe to a name that a spreadsheet could read as a formula, number, date or boolean.
+
+    CSV quotes do not prevent these conversions. Month names depend on the locale ("mars 2" is a date in French), so
+    every name with a digit is escaped. Some locales split rows at semicolons, so a formula after one is escaped too.
+    """
+    plain = name[0].isalpha() and not any(map(str.isnumeric, name)) and name.strip().lower() not in ("true", "false")
+    return ("" if plain else "'") + _FORMULA_AFTER_SEPARATOR.sub("'", name)
+
+
+class _JsonWriter:
+    """Collects the run-length encoded masks of all objects, for COCO and for YouTube-VIS."""
+
+    def __init__(self, item: FootageItem) -> None:
         self._item = item
-        self._name = name
         self._size = {"height": 0, "width": 0}
         self._names: list[str] = []
         self._masks: list[tuple[int, int, dict[str, Any]]] = []  # frame index, object id, mask
 
-    def write(self, frame: Frame, ids: Ids) -> None:
-        self._size = {"height": ids.shape[0], "width": ids.shape[1]}
-        for number, region in regions_in(ids).items():
-            self._masks.append((len(self._names), number, _describe(region, ids.shape)))
+    def add(self, frame: Frame, regions: Mapping[int, Region], size: tuple[int, ...]) -> None:
+        self._size = {"height": size[0], "width": size[1]}
+        for number, region in regions.items():
+            segmentation = {"size": size, "counts": coco_run_lengths(region, size)}
+            mask = {"segmentation": segmentation, "bbox": region.xywh, "area": region.area}
+            self._masks.append((len(self._names), number, mask))
         self._names.append(_file_name(self._item, frame))
 
-    def finish(self, objects: Mapping[int, FoundObject]) -> None:
-        """Write the document, one annotation at a time: a YouTube-VIS track has entries for all frames of the clip."""
+    def write(self, folder: Path, kind: str, objects: Mapping[int, FoundObject]) -> None:
+        """Write a document, one annotation at a time: a YouTube-VIS track has entries for all frames of the clip."""
         info = {"description": f"Objects that gwm segmented in {self._item.clip}", "version": "1.0"}
         head: dict[str, Any] = {"info": info, "licenses": []}
-        if self._name == "coco":
+        if kind == "coco":
             head["images"] = [{"id": n, "file_name": name, **self._size} for n, name in enumerate(self._names, 1)]
         else:
             head["videos"] = [{"id": 1, "length": len(self._names), "file_names": self._names, **self._size}]
-        with self._path.open("w") as file:
+        with (folder / f"{kind}.json").open("w") as file:
             file.write(_compact(head).removesuffix("}") + ',"annotations":[')
-            for place, annotation in enumerate(self._coco(objects) if self._name == "coco" else self._ytvis(objects)):
+            for place, annotation in enumerate(self._coco(objects) if kind == "coco" else self._ytvis(objects)):
                 file.write(("," if place else "") + _compact(annotation))
             file.write(f'],"categories":{_compact([_CATEGORY])}}}')
 
@@ -353,9 +308,3 @@ def _file_name(item: FootageItem, frame: Frame) -> str:
     if item.kind == "video":
         return f"{item.clip}/{frame.index:05d}.jpg"
     return f"{base_name(item.uri)}/{frame.source_name}" if item.kind == "frames" else frame.source_name
-
-
-def _describe(region: Region, size: tuple[int, ...]) -> dict[str, Any]:
-    """Return the fields of a COCO annotation that describe the mask."""
-    segmentation = {"size": size, "counts": coco_run_lengths(region, size)}
-    return {"segmentation": segmentation, "bbox": region.xywh, "area": region.area}

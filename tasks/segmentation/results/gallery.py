@@ -100,7 +100,7 @@ def _lines(records: Iterable[Mapping[str, Any]]) -> Iterator[Markup]:
 
 
 def read_page(page: Location) -> dict[str, ClipCard]:
-    """Return the clips listed on an existing page, by name; empty if the page is missing or has a legacy format."""
+    """Return the clips listed on an existing page, by name; empty if the page is missing or has another format."""
     known: dict[str, ClipCard] = {}
     with suppress(StorageError, ValidationError, ValueError):
         lines = iter(page.read_bytes().decode().split("\n"))

@@ -38,7 +38,7 @@ def footage_of(result: Path) -> FootageItem:
     Raises:
         FootageError: "not_found" if it is neither at its recorded path nor near the result.
     """
-    summary = read_any_summary(result)[1]  # early releases wrote none
+    summary = read_any_summary(result)[1]
     recorded = summary.source if summary else str(json.loads((result / RESULT_FILE).read_bytes())["source"])
     source = restore_path(recorded)
     whole = whole_uri(source)

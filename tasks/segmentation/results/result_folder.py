@@ -11,7 +11,6 @@ from two cameras get separate results, and a repeated command gets the same name
 from __future__ import annotations
 
 import errno
-import fcntl
 import json
 import os
 import re
@@ -25,6 +24,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
+
+from filelock import FileLock, Timeout
 
 from model.masks.shapes import Image
 from model.threads import mapped
@@ -55,7 +56,7 @@ _STATS_PER_TASK = 16  # dispatching a single stat to a thread costs more than a 
 _MAX_PAGE_REWRITES = 5  # if results keep appearing, another run is active and will write the page itself
 _FULL_BYTES = 16 << 20  # that a disk may have left after a write has failed
 _DAY = 86400.0
-_SCRATCH = re.compile(r"\.(.+)\.[0-9a-f]{32}\.(partial|old)")
+_SCRATCH = re.compile(r"\.(.+)\.[0-9a-f]{32}\.(partial|old|lock)")
 _ANY_CLIP = "gwm_segment"  # name of scratch folders in the system's temporary directory
 
 
@@ -127,16 +128,13 @@ class ResultFolder:
         """
         name = clip if self.place.is_local else _ANY_CLIP
         self._clear(name)
+        folder = self._scratch_root / f".{name}.{uuid.uuid4().hex}.partial"
         with ExitStack() as stack:
             try:
-                new = self._scratch_root / f".{name}.{uuid.uuid4().hex}.new"
-                new.mkdir(0o777 if self.place.is_local else 0o700)
-                lock = os.open(new, os.O_RDONLY)
-                stack.callback(os.close, lock)
                 with suppress(OSError):  # without locks, stale folders are recognised by their age
-                    fcntl.flock(lock, fcntl.LOCK_EX)
-                folder = new.rename(new.with_suffix(".partial"))
-                stack.callback(shutil.rmtree, folder, ignore_errors=True)
+                    stack.enter_context(FileLock(folder.with_suffix(".lock")))
+                stack.callback(_remove_scratch, folder)
+                folder.mkdir(0o777 if self.place.is_local else 0o700)
                 yield folder
             except OSError as error:
                 if error.errno not in (errno.ENOSPC, errno.EDQUOT):
@@ -152,8 +150,8 @@ class ResultFolder:
     def _clear(self, name: str) -> None:
         """Remove the scratch folders that killed runs left for a clip."""
         for found in self._found_scratch:
-            if found[1] == name and not _is_in_use(self._scratch_root / found[0]):
-                shutil.rmtree(self._scratch_root / found[0], ignore_errors=True)
+            if found[1] == name:
+                _remove_if_stale(self._scratch_root / found[0])
 
     def fetch(self, clip: str, folder: Path) -> None:
         """Copy a complete result into a scratch folder, to add to it."""
@@ -220,7 +218,7 @@ class ResultFolder:
             return False
         place = self.place / name / UNFINISHED_FILE
         if not place.write_new(source.encode(errors="replace")) and self._owner(name) is None:
-            place.write_bytes(source.encode(errors="replace"))  # an earlier release left it empty
+            place.write_bytes(source.encode(errors="replace"))  # an empty claim is free
         return self._owner(name) == source
 
     def _release(self, name: str) -> None:
@@ -260,21 +258,23 @@ def _source_of(record: bytes) -> str:
         return "unknown"
 
 
-def _is_in_use(folder: Path) -> bool:
-    """Return whether a run still holds the lock on a scratch folder."""
+def _remove_if_stale(folder: Path) -> None:
+    """Remove a scratch folder unless a run still holds its lock."""
     try:
-        handle = os.open(folder, os.O_RDONLY)
-    except OSError:
-        return False
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
+        with FileLock(folder.with_suffix(".lock"), blocking=False):
+            _remove_scratch(folder)
+    except Timeout:
+        pass
     except OSError:  # this file system has no locks
-        return time.time() - folder.stat().st_mtime < _DAY
-    finally:
-        os.close(handle)
-    return False
+        with suppress(OSError):
+            if time.time() - folder.stat().st_mtime > _DAY:
+                _remove_scratch(folder)
+
+
+def _remove_scratch(folder: Path) -> None:
+    shutil.rmtree(folder, ignore_errors=True)
+    with suppress(OSError):
+        folder.with_suffix(".lock").unlink()
 
 
 def _rename(folder: Path, target: Path) -> None:

@@ -27,11 +27,10 @@ from tasks.prediction.clips import ClipChunk, ReadableClip, footage_clip, predic
 from tasks.prediction.spec import LoadedPredictor
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
 from tasks.segmentation.results.cards import ClipCard, card_of
-from tasks.segmentation.results.finished import review_status, write_summary
+from tasks.segmentation.results.finished import record_of, review_status, write_records, write_summary
 from tasks.segmentation.results.formats import FormatWriter, add_formats, missing_formats
-from tasks.segmentation.results.records import record_of, write_records
 from tasks.segmentation.results.result_folder import ResultFolder
-from tasks.segmentation.results.write import ClipSummary, write_clip
+from tasks.segmentation.results.write import ClipSummary, draw_frames, write_clip
 from tasks.segmentation.runs.parallel_chunks import parallel_chunks
 from tasks.segmentation.runs.progress import ProgressCounter, SegmentProgress
 from tasks.segmentation.runs.reuse import (
@@ -114,19 +113,10 @@ class ClipRun:
     def segment(self, item: FootageItem, progress: SegmentProgress) -> ClipSummary:
         """Segment a clip, unless an earlier run has done so with the same options and weights."""
         options = self.options
-        spec = self.loaded.spec
         estimator = self.loaded.predictor.networks.flow_estimator
         footage = FootageHash.find(item, result := self.results.place / item.clip)
-        origin = provenance_of(
-            item,
-            self.loaded.model,
-            spec.reference,
-            adapted_steps=None,
-            crf=spec.preset.crf,
-            supervised_model=spec.preset.supervised_model,
-            source_sha256=footage.sha256,
-        )
-        asked = spec.identity | {
+        origin = provenance_of(item, footage.sha256, self.loaded)
+        asked = self.loaded.spec.identity | {
             "estimator": estimator and (estimator.name, estimator.weights_sha256),
             "fps": options.decode.fps,
             "max_side": options.decode.max_side,
@@ -193,19 +183,11 @@ class ClipRun:
                 else:
                     chunks = map(finished, self._chunks(predictor, clip, item.uri, counter, stack, overlap=is_realtime))
                 frames = stack.enter_context(closing(predict_clip(predictor, clip, chunks)))
-                seen = formats.collect(findings.collect(frames))
+                seen = draw_frames(formats.collect(findings.collect(frames)))
                 on_frame = partial(counter.report, "writing")
                 summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
             summary = formats.finish(summary, self._exporting(progress, summary))
-            warning = findings.warning(config.track_filter)
-            warning = warning or empty_result_warning(
-                summary,
-                findings.change,
-                self.loaded.spec,
-                is_hazy=findings.is_hazy,
-                usual_change=findings.usual_change,
-                has_static_camera=findings.has_static_camera,
-            )
+            warning = findings.warning(config.track_filter) or empty_result_warning(summary, findings, self.loaded.spec)
             warning = UNCORRECTED if self.results.keep_corrections(item.clip, folder) else warning
             notices = removal_notices(findings.removed, config.track_filter)
             summary = replace(summary, removals=tuple(each for each in notices if each not in (warning or "")))

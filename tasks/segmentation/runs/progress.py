@@ -55,7 +55,8 @@ class ProgressCounter:
         self._total = total
         self._on_progress = on_progress
         self._done: dict[Phase, int] = {"segmenting": 0, **({"fitting": 0} if has_fitting else {}), "writing": 0}
-        self._is_overlapping = self._has_ended = False
+        self._is_overlapping = False
+        self._has_ended = False
         self.preview: str | None = None
 
     @contextmanager

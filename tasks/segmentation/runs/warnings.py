@@ -117,31 +117,20 @@ def absent_objects_warning(summary: ClipSummary, absent: Collection[int]) -> str
     return f"no object {', '.join(map(str, sorted(absent)))} to show: this clip has {present}"
 
 
-def empty_result_warning(
-    summary: ClipSummary,
-    frame_change: float,
-    spec: PredictorSpec,
-    *,
-    is_hazy: bool = False,
-    usual_change: float = 0.0,
-    has_static_camera: bool = False,
-) -> str | None:
-    """Return the likely cause and what to try, if a result is empty or nearly so although the frames change.
-
-    ``frame_change`` and the keywords are those of ``Findings``.
-    """
+def empty_result_warning(summary: ClipSummary, findings: Findings, spec: PredictorSpec) -> str | None:
+    """Return the likely cause and what to try, if a result is empty or nearly so although the frames change."""
     if summary.mean_share == 0 and summary.kind == "image" and spec.reference is None:
         return "a single image shows no motion: if it is a frame of a video, name the folder of its frames"
     if summary.mean_share > 0:
         num_masked = sum(share > 0 for share in summary.shares)
-        if usual_change < _VISIBLE_CHANGE or num_masked >= _MIN_MASKED_FRACTION * len(summary.shares):
+        if findings.usual_change < _VISIBLE_CHANGE or num_masked >= _MIN_MASKED_FRACTION * len(summary.shares):
             return None
         outcome = f"only {num_masked} of {len(summary.shares)} frames have an object"
-    elif frame_change < _VISIBLE_CHANGE:
-        return _HAZY if is_hazy and spec.reference is None else None
+    elif findings.change < _VISIBLE_CHANGE:
+        return _HAZY if findings.is_hazy and spec.reference is None else None
     else:
         outcome = "no object was found"
-    cause = _STATIC_CAUSE if has_static_camera else _MOVING_CAUSE
+    cause = _STATIC_CAUSE if findings.has_static_camera else _MOVING_CAUSE
     advice = _ADVICE.get(
         spec.preset.name.removesuffix("-sam2"), "train a model on such footage and name it with --model"
     )

@@ -14,13 +14,14 @@ from tasks.footage.discovery import discover
 from tasks.footage.frames import DecodeOptions
 from tasks.footage.search import FootageItem
 from tasks.prediction.clips import footage_clip, predict_clip
-from tasks.segmentation.objects import FoundObject, ObjectTally, read_objects
-from tasks.segmentation.provenance import provenance_of
-from tasks.segmentation.results.write import write_clip
+from tasks.registry.model_files import Provenance
+from tasks.segmentation.objects import FoundObject, measure_objects, read_objects
+from tasks.segmentation.provenance import MaskModel
+from tasks.segmentation.results.write import draw_frames, write_clip
 from tasks.visualisation.pictures import OBJECT_PALETTE
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import run, write_frames
-from tests.tasks.support.moving_square import ColourMethod, loaded, square_clip
+from tests.tasks.support.moving_square import square_clip
 from tests.tasks.support.two_halves import TwoHalves
 
 NUM_FRAMES = 8
@@ -37,10 +38,8 @@ def test_colours_are_those_of_davis() -> None:
 
 
 def test_what_is_known_of_an_object() -> None:
-    tally = ObjectTally()
-    for frame, ids in enumerate([ids_of("0011"), ids_of("0000"), ids_of("0031"), ids_of("0333")]):
-        tally.add(frame, ids)
-    assert tally.objects({1: 0.9}) == (
+    label_maps = [ids_of("0011"), ids_of("0000"), ids_of("0031"), ids_of("0333")]
+    assert measure_objects(label_maps, {1: 0.9}) == (
         FoundObject(id=1, first_frame=0, last_frame=2, num_frames=2, mean_share=0.375, confidence=0.9),
         FoundObject(id=3, first_frame=2, last_frame=3, num_frames=2, mean_share=0.5),
     )
@@ -52,7 +51,8 @@ def item(tmp_path: Path) -> FootageItem:
 
 
 def tracked(item: FootageItem, tracking=None):
-    return predict_clip(predictor_of(object_tracking=tracking) if tracking else predictor_of(), footage_clip(item))
+    predictor = predictor_of(object_tracking=tracking) if tracking else predictor_of()
+    return draw_frames(predict_clip(predictor, footage_clip(item)))
 
 
 def read_ids(folder: Path) -> NDArray[np.uint8]:
@@ -72,8 +72,9 @@ def test_objects_are_written_beside_the_masks(item: FootageItem, tmp_path: Path)
     assert summary.objects[0].mean_share == (ids == 1).mean()
     columns = [np.flatnonzero((ids[0] == number).any(0)) for number in (2, 1)]
     assert columns[0].max() < columns[1].min()
-    model = loaded(ColourMethod())
-    page = summary.to_html(provenance_of(item, model, None, adapted_steps=None, crf=None).model)
+    page = summary.to_html(
+        MaskModel(reference="a", uri="a", weights_sha256="0", experiment="a", provenance=Provenance(step=0))
+    )
     assert all(words in page for words in ("2 objects", "0.0 to 0.3 s", "75 % confidence"))
 
 

@@ -15,7 +15,7 @@ from tasks.footage.discovery import discover
 from tasks.footage.frames import DecodeOptions
 from tasks.footage.search import FootageItem
 from tasks.prediction.clips import footage_clip, predict_clip
-from tasks.segmentation.results.write import MASK_FOLDER, write_clip
+from tasks.segmentation.results.write import MASK_FOLDER, draw_frames, write_clip
 from tests.model.video.support import predictor_of
 from tests.tasks.segmentation.runs.test_segment import write_frames
 from tests.tasks.support.moving_square import square_clip
@@ -35,7 +35,7 @@ def item(tmp_path: Path) -> FootageItem:
 
 
 def segmented(item: FootageItem):
-    return predict_clip(predictor_of(), footage_clip(item))
+    return draw_frames(predict_clip(predictor_of(), footage_clip(item)))
 
 
 @pytest.fixture(autouse=True)

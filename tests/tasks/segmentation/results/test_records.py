@@ -13,7 +13,7 @@ from model.video import presets
 from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.results.finished import read_any_summary
 from tasks.segmentation.results.result_folder import RESULT_FILE
-from tasks.segmentation.runs.warnings import empty_result_warning
+from tasks.segmentation.runs.warnings import Findings, empty_result_warning
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 
 
@@ -43,22 +43,32 @@ def test_an_empty_mask_where_much_moves_is_doubted(tmp_path: Path) -> None:
     moving = 150.0
     resting = 10.0
     empty = replace(found, shares=(0.0, 0.0))
-    assert empty_result_warning(found, moving, PredictorSpec()) is None
-    assert empty_result_warning(empty, resting, PredictorSpec()) is None
+    assert empty_result_warning(found, Findings(change=moving), PredictorSpec()) is None
+    assert empty_result_warning(empty, Findings(change=resting), PredictorSpec()) is None
     nearly = replace(found, shares=(0.1, *[0.0] * 19))
-    assert empty_result_warning(nearly, moving, PredictorSpec(), usual_change=resting) is None  # the daylight drifts
-    assert "only 1 of 20 frames" in str(empty_result_warning(nearly, moving, PredictorSpec(), usual_change=moving))
-    assert "--max-pixels" in str(empty_result_warning(empty, moving, PredictorSpec(), has_static_camera=True))
-    assert "fills the frame" in str(empty_result_warning(empty, moving, PredictorSpec()))
-    assert "gwm retrain" in str(empty_result_warning(empty, resting, PredictorSpec(), is_hazy=True))
+    assert (
+        empty_result_warning(nearly, Findings(change=moving, usual_change=resting), PredictorSpec()) is None
+    )  # the daylight drifts
+    assert "only 1 of 20 frames" in str(
+        empty_result_warning(nearly, Findings(change=moving, usual_change=moving), PredictorSpec())
+    )
+    assert "--max-pixels" in str(
+        empty_result_warning(empty, Findings(change=moving, has_static_camera=True), PredictorSpec())
+    )
+    assert "fills the frame" in str(empty_result_warning(empty, Findings(change=moving), PredictorSpec()))
+    assert "gwm retrain" in str(empty_result_warning(empty, Findings(change=resting, is_hazy=True), PredictorSpec()))
     assert "without --quick" in str(
-        empty_result_warning(empty, moving, PredictorSpec(preset=presets.NO_FEATURES_QUICK))
+        empty_result_warning(empty, Findings(change=moving), PredictorSpec(preset=presets.NO_FEATURES_QUICK))
     )
-    assert "--resting" in str(empty_result_warning(empty, moving, PredictorSpec(preset=presets.DEFAULT)))
+    assert "--resting" in str(
+        empty_result_warning(empty, Findings(change=moving), PredictorSpec(preset=presets.DEFAULT))
+    )
     assert "name the folder of its frames" in str(
-        empty_result_warning(replace(empty, kind="image", source="/a/0.png"), resting, PredictorSpec())
+        empty_result_warning(replace(empty, kind="image", source="/a/0.png"), Findings(change=resting), PredictorSpec())
     )
-    assert "--model" in str(empty_result_warning(empty, moving, PredictorSpec(reference="models:/birds/1")))
+    assert "--model" in str(
+        empty_result_warning(empty, Findings(change=moving), PredictorSpec(reference="models:/birds/1"))
+    )
 
 
 def test_a_new_commit_alone_recomputes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -49,7 +49,7 @@ def test_scratch_of_a_killed_run_for_a_store_is_removed(tmp_path: Path, monkeypa
     with ResultFolder(store).scratch("fox") as in_use:
         (tmp_path / f".gwm_segment.{KILLED}.partial").mkdir()
         with ResultFolder(store).scratch("hare") as other:
-            assert set(tmp_path.iterdir()) == {in_use, other}
+            assert set(tmp_path.iterdir()) == {in_use, other, in_use.with_suffix(".lock"), other.with_suffix(".lock")}
     assert list(tmp_path.iterdir()) == []
 
 

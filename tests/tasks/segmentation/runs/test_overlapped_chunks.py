@@ -46,7 +46,7 @@ def test_the_ids_are_those_of_one_thread_and_an_error_stops_both(
         raise RuntimeError("the encoder broke")
 
     before = set(threading.enumerate())
-    monkeypatch.setattr("tasks.segmentation.results.write.plane_png_bytes", fail)
+    monkeypatch.setattr("tasks.segmentation.results.png.MaskFolder.write", fail)
     with pytest.raises(RuntimeError, match="the encoder broke"):
         segment([video], predictor, tmp_path / "full")
     assert set(threading.enumerate()) <= before

@@ -20,7 +20,7 @@ from tasks.prediction.spec import PredictorSpec
 from tasks.registry.digest import values_of
 from tasks.review.corrections.clip import ClipReview
 from tasks.segmentation.objects import read_clip_ids
-from tasks.segmentation.results.finished import cache_key_of
+from tasks.segmentation.results.finished import read_any_summary
 from tasks.segmentation.results.formats import MASK_FORMATS
 from tasks.segmentation.runs.clip_run import SegmentOptions
 from tasks.segmentation.runs.segment import segment
@@ -75,9 +75,9 @@ def test_an_upgrade_renews_a_result_unless_it_was_reviewed(run, tmp_path: Path) 
     upgraded = replace(SHIPPED, preset=preset, shipped=preset)
     assert (run(), run(spec=upgraded), run()) == (2, 2, 2)
     ClipReview(tmp_path / "out/fox").mark_reviewed(is_reviewed=True)
-    stored = cache_key_of(tmp_path / "out/fox")
+    stored = read_any_summary(tmp_path / "out/fox")[0]
     assert (run(spec=upgraded), run("csv", spec=upgraded)) == (0, 1)
-    assert cache_key_of(tmp_path / "out/fox") == stored  # corrections refer to it
+    assert read_any_summary(tmp_path / "out/fox")[0] == stored  # corrections refer to it
     assert run(spec=replace(upgraded, limits=ObjectOptions(min_size=0.01))) == 2
 
 
