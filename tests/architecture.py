@@ -29,7 +29,7 @@ PACKAGES = (
 SUBPACKAGES = {
     "training": ("data", "detector", "plans", "state", "loop", "driver", "adaptation"),
     "segmentation": ("upgrade", "objects", "provenance", "measures", "results", "runs", "dataset"),
-    "review": ("corrections", "local_edits", "prompted", "session"),
+    "review": ("corrections", "predicted", "clip", "segmenter", "click", "local_edits", "propagation", "session"),
 }
 """The contents of the large packages, likewise."""
 

@@ -46,7 +46,8 @@ def show(folder: str, first: Sequence[str] = (), *, port: int = 0, opens: bool =
             f"{folder} is a file: `gwm segment {folder} --review` segments it and then opens the review page"
         )
     if (place / RESULT_FILE).exists():  # the folder of a single clip
-        place, first = place.parent, [place.name]
+        first = [place.name]
+        place = place.parent
     with review_page(place, first, port=port) as page:
         typer.echo(f"review at {page.address}\npress Ctrl-C to stop")
         if opens:

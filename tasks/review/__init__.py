@@ -6,10 +6,14 @@ The corrected masks are a pure function of the predicted masks and the correctio
     out/<clip>/corrections/       the masks that each click or stroke produced
     out/<clip>/found/             the predicted id maps, before any correction
 
-Subpackages, each of which may import those above it::
+Its parts, each of which may import those above it::
 
-    corrections/   corrections as data, their storage, and how they apply to a frame
-    local_edits/   brush strokes and label-free clicks, which change only nearby pixels
-    prompted/      clicks that prompt SAM 2, and tracking of the prompted mask
-    session/       open clips and their background threads
+    corrections   corrections as data, their files, and how they apply to a frame
+    predicted     the objects before any correction, and their counterparts in a new segmentation
+    clip          the corrections of one clip, with undo, redo and saving
+    segmenter     segments an object in the clicked frame with SAM 2
+    click         decides which object a click edits
+    local_edits   the region of a click without SAM 2
+    propagation   carries an edit to the other frames
+    session       open clips and their background threads
 """

@@ -105,7 +105,7 @@ def test_a_click_marks_what_is_missing_in_the_whole_clip(
 ) -> None:
     if by == "outline":
         request.getfixturevalue("sam2_weights")
-        monkeypatch.setattr("tasks.review.prompted.tracker._NUM_KEYFRAMES", 3)
+        monkeypatch.setattr("tasks.review.propagation._NUM_KEYFRAMES", 3)
     _, red, blue = pictures(NUM_FRAMES)
     assert overlap(masks(results), red) > 0.95
     left, top = blue_square(5)

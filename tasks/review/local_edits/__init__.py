@@ -1,1 +1,1 @@
-"""Edits that change only nearby pixels: brush strokes, and clicks interpreted by a label-free network."""
+"""Clicks that a label-free network interprets. They change only nearby pixels."""

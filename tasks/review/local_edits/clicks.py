@@ -1,4 +1,9 @@
-"""Turn a click into a region with label-free networks. Used when SAM 2 is disabled or unavailable."""
+"""Turns a click into a region with label-free networks. Used when SAM 2 is disabled or unavailable.
+
+A small U-Net predicts which pixels a click should change. Its input is an ROI of the frame: the image, the editable
+pixels, the click position, each pixel's feature similarity to the click, and the objectness prior. It was trained
+without labels, on masks from ``gwm segment`` with synthetic errors (``recipes/click_network.py``).
+"""
 
 from __future__ import annotations
 
@@ -24,12 +29,6 @@ from tasks.base.settings import Settings
 from tasks.registry.model_files import load_things_model
 from tasks.weights.bundled import CLICK_NETWORK
 
-# A small U-Net that predicts which pixels a click should change.
-#
-# Its input is an ROI of the frame: the image, the editable pixels, the click position, each pixel's feature similarity
-# to the click, and the objectness prior. It was trained without labels, on masks from ``gwm segment`` with synthetic
-# errors (``recipes/click_network.py``).
-
 _IN_CHANNELS = 8
 _BASE_CHANNELS = 12
 _CLICK_SIGMA = 10.0  # of the Gaussian that encodes the click, in pixels
@@ -37,6 +36,14 @@ _IMAGE_MEAN = 118.0
 _IMAGE_STD = 60.0
 
 CLICK_INPUT_SIZE = (128, 224)  # input height and width of the label-free click network
+
+_THRESHOLD = 0.5
+_RELATIVE_THRESHOLD = 0.7  # of the probability at the click, if that is lower: every click must change something
+_ROI_AREA_RANGE = (0.5, 1.3)  # if the region's own ROI differs more from the first ROI, the network runs again on it
+_FLOOD_TOLERANCE = 6  # grey levels between neighbouring pixels of a uniform area
+_MIN_FLOOD_COVERAGE = 0.9  # fraction of the region that the uniform area must cover
+_MAX_FLOOD_GROWTH = 5  # a flood fill this many times larger than the region has leaked, unless edges enclose it
+_NUM_PATCHES = 252  # per ROI; more patches gain little accuracy and make every click much slower
 
 
 def build_network() -> BlockUNet:
@@ -104,17 +111,6 @@ def _similarity(features: Float[Tensor, "c r k"], point: tuple[float, float]) ->
 
 def _upsample(patches: Float[Tensor, "r k"]) -> Float[Tensor, "h w"]:
     return F.interpolate(patches[None, None].float(), CLICK_INPUT_SIZE, mode="bilinear", align_corners=False)[0, 0]
-
-
-# Turn a click into a region with label-free networks. Used when SAM 2 is disabled or unavailable.
-
-_THRESHOLD = 0.5
-_RELATIVE_THRESHOLD = 0.7  # of the probability at the click, if that is lower: every click must change something
-_ROI_AREA_RANGE = (0.5, 1.3)  # if the region's own ROI differs more from the first ROI, the network runs again on it
-_FLOOD_TOLERANCE = 6  # grey levels between neighbouring pixels of a uniform area
-_MIN_FLOOD_COVERAGE = 0.9  # fraction of the region that the uniform area must cover
-_MAX_FLOOD_GROWTH = 5  # a flood fill this many times larger than the region has leaked, unless edges enclose it
-_NUM_PATCHES = 252  # per ROI; more patches gain little accuracy and make every click much slower
 
 
 class LabelFreeClicks:

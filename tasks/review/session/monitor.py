@@ -1,4 +1,7 @@
-"""Measure the masks of a clip, again whenever they change, to derive the object timelines and the warnings."""
+"""Measures the masks of a clip, again whenever they change, to derive the object timelines and the warnings.
+
+A warning flags a suspicious frame from the masks alone: an object jumps, breaks up, disappears or appears abruptly.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,10 @@ import numpy as np
 from jaxtyping import Bool, Float
 
 from model.masks.ids import ids_in
-from tasks.review.corrections.clip import ClipReview, Span
+from tasks.review.clip import ClipReview, Span
 from tasks.review.session.priority import PRIORITY
 from tasks.segmentation.measures import Seen, measure, read_measures, small
 from tasks.segmentation.objects import read_objects
-
-# Flag suspicious frames from the masks alone: an object jumps, breaks up, disappears or appears abruptly.
 
 _MEDIAN_RADIUS = 12  # frames on either side, for the running median
 _MIN_SPACING = 12  # frames between two warnings
@@ -102,9 +103,6 @@ def _disappearances(
         returns = bool(present[last + 1 :].any())
         scores[last + 1] = min(1.0, areas[last] / median_area) * (0.9 if returns else 0.2 if at_border[last] else 0.7)
     return scores
-
-
-# Measure the masks of a clip, again whenever they change, to derive the object timelines and the warnings.
 
 
 @dataclass(frozen=True, kw_only=True)

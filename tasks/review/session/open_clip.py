@@ -12,10 +12,13 @@ from typing import Any, TypeVar
 import cv2
 import numpy as np
 
-from model.masks.shapes import Image, Mask, Pixel, touching_object
+from model.masks.ids import narrowed
+from model.masks.run_length import run_lengths
+from model.masks.shapes import Ids, Image, Mask, Pixel, touching_object
 from tasks.base.errors import InputError
-from tasks.review.corrections.clip import ClipReview
-from tasks.review.corrections.corrections import (
+from tasks.review.click import ClickContext
+from tasks.review.clip import ClipReview
+from tasks.review.corrections import (
     Click,
     Correction,
     PixelEdit,
@@ -28,20 +31,21 @@ from tasks.review.corrections.corrections import (
     prompts_for,
     removed_objects,
 )
-from tasks.review.prompted.click import ClickContext
-from tasks.review.prompted.tracker import is_refined
-from tasks.review.session.browser import frame_times
+from tasks.review.propagation import is_refined
 from tasks.review.session.monitor import MaskMonitor
 from tasks.review.session.priority import PRIORITY
 from tasks.review.session.worker import EditWorker
 from tasks.segmentation.measures import read_measures
 from tasks.segmentation.results.finished import cuts_of
+from tasks.segmentation.upgrade import frame_times
 
 _Edit = TypeVar("_Edit", bound=PixelEdit)
 
 _REDRAW_SECONDS = 0.1  # background work stays paused after a click while the page fetches and draws the mask
 _MAX_TRACK_GAP = 24  # frames; an object that has been missing for longer is not continued
 _MIN_OVERLAP = 0.3  # fraction of a region that must lie where the object was
+_WIDE_IDS = 1 << 31  # flag in the run count
+_MAX_DISPLAY_SIDE = 1280  # a browser without a GPU has to paint an id map in a few milliseconds
 
 
 @dataclass
@@ -70,7 +74,7 @@ class OpenClip:
         """The timestamp of each frame, in seconds from the first."""
         if stored := read_measures(self.clip.folder):
             return stored[0]
-        return frame_times(self.clip.folder / "overlay.mp4", self.clip.num_frames)
+        return frame_times(self.clip.folder, self.clip.num_frames)
 
     def start_worker(self) -> EditWorker:
         """Return the clip's worker, starting one if none is running."""
@@ -221,3 +225,22 @@ def _stroke_mask(stroke: Stroke, size: tuple[int, int]) -> Mask:
     for end in (stroke.points[0], stroke.points[-1]):
         cv2.circle(canvas, end, round(stroke.radius), 1, cv2.FILLED)
     return canvas.astype(bool)
+
+
+def display_stride(size: tuple[int, int]) -> int:
+    """Return the stride, in both directions, at which id maps of this size are subsampled for the browser."""
+    return -(-max(size) // _MAX_DISPLAY_SIDE)
+
+
+def encode_runs(ids: Ids) -> bytes:
+    """Return an id map as runs, for which the browser needs no decoder.
+
+    These are the run count (uint32), each run's row-major start (uint32) and its id, padded to four bytes.
+    The ids are uint8, or uint16 if the highest bit of the run count is set.
+    """
+    stride = display_stride((ids.shape[0], ids.shape[1]))
+    values, lengths = run_lengths(ids[::stride, ::stride])
+    values = narrowed(values)
+    starts = (lengths.cumsum() - lengths).astype("<u4")
+    header = np.array([len(starts) | (_WIDE_IDS if values.itemsize == 2 else 0)], "<u4")
+    return header.tobytes() + starts.tobytes() + values.tobytes() + bytes(-values.nbytes % 4)

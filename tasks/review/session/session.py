@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import logging
+import json
 import tempfile
 import threading
 import time
@@ -14,17 +14,20 @@ from pathlib import Path
 from model.errors import GwmError
 from tasks.base.errors import InputError
 from tasks.footage.files import natural_key
-from tasks.review.session.browser import write_proxy_video
+from tasks.footage.frames import DecodeOptions, iterate_frames, probe
 from tasks.review.session.open_clip import Job, OpenClip
 from tasks.review.session.priority import lower_thread_priority
-from tasks.review.session.worker import message_of
-from tasks.segmentation.results.result_folder import ResultFolder
+from tasks.review.session.worker import failure_message
+from tasks.segmentation.results.relink import footage_of
+from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
+from tasks.segmentation.results.videos import frame_rate
 from tasks.storage.location import location
-
-_logger = logging.getLogger(__name__)
+from tasks.visualisation.video import VideoWriter
 
 _MEASURE_BATCH = 50  # frames; between batches the thread checks whether the user has switched clips
 _POLL_SECONDS = 0.1
+_MAX_PROXY_SIDE = 1280  # large enough to judge mask boundaries, small enough to encode while the user waits
+_KEYFRAME_INTERVAL = 12  # keeps stepping backwards as fast as stepping forwards
 
 
 @dataclass(frozen=True)
@@ -164,8 +167,7 @@ class ReviewSession:
             try:
                 work(on_frame)
             except Exception as error:  # the page displays it
-                _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "job", exc_info=True)
-                job.error = message_of(error)
+                job.error = failure_message(error)
             job.is_done = True
 
         self._jobs.submit(run)
@@ -174,15 +176,15 @@ class ReviewSession:
     def _measure_all(self) -> None:
         """Keep the current clip measured, and measure the others in turn when it needs nothing."""
         lower_thread_priority()
-        others = iter(range(len(self.names)))
-        other = next(others, None)
+        other = 0
         while not self._is_closed.is_set():
             if self._measure_batch(self._shown):
                 continue
-            if other is not None and not self._measure_batch(other):
-                self._release(other)
-                other = next(others, None)
-            elif other is None and not any(map(self._measure_batch, list(self._open))):  # edits may still propagate
+            if other < len(self.names):
+                if not self._measure_batch(other):
+                    self._release(other)
+                    other += 1
+            elif not any(map(self._measure_batch, list(self._open))):  # edits may still propagate
                 self._is_closed.wait(_POLL_SECONDS)
 
     def _measure_batch(self, index: int) -> bool:
@@ -199,3 +201,19 @@ class ReviewSession:
         with self._lock:
             if index not in self._requested and (opened := self._open.pop(index, None)):
                 self._statuses[index] = ClipStatus.of(opened)
+
+
+def write_proxy_video(result: Path, path: Path, on_frame: Callable[[int], None]) -> None:
+    """Transcode the footage of a result folder to H.264, with the frame timestamps that the result has."""
+    assumed_rate = json.loads((result / RESULT_FILE).read_bytes()).get("assumed_frame_rate")
+    item = footage_of(result)
+    decode = DecodeOptions(max_side=_MAX_PROXY_SIDE, assumed_frame_rate=assumed_rate)
+    header = probe(item, decode.limits())
+    partial = path.with_suffix(".partial")
+    rate = frame_rate(header, decode)
+    aspect = header.pixel_aspect
+    with VideoWriter(partial, fps=rate, pixel_aspect=aspect, keyframe_every=_KEYFRAME_INTERVAL) as writer:
+        for frame in iterate_frames(item, decode):
+            writer.write(frame.image, frame.time_seconds)
+            on_frame(frame.index + 1)
+    partial.rename(path)

@@ -24,27 +24,16 @@ from tasks.base.errors import FootageError, InputError
 from tasks.base.text import plural
 from tasks.decoding.images import decode_image
 from tasks.footage.frames import DecodeOptions, iterate_frames
-from tasks.review.corrections.clip import ClipReview
-from tasks.review.corrections.corrections import Click, PixelEdit, Prompt
+from tasks.review.click import ClickContext
+from tasks.review.clip import ClipReview
+from tasks.review.corrections import Click, PixelEdit, Prompt
 from tasks.review.local_edits.clicks import LabelFreeClicks
-from tasks.review.local_edits.propagate import propagate_edit
-from tasks.review.prompted.click import ClickContext
-from tasks.review.prompted.segmenter import FrameSegmenter
-from tasks.review.prompted.tracker import propagate_prompt
+from tasks.review.propagation import propagate_edit, propagate_prompt
+from tasks.review.segmenter import FrameSegmenter
 from tasks.review.session.priority import PRIORITY, lower_thread_priority
 from tasks.segmentation.results.relink import footage_of
 from tasks.visualisation.pictures import jpeg_bytes
 from tasks.weights.sam2 import load_sam2
-
-# Errors as the review page shows them.
-
-
-def message_of(error: Exception) -> str:
-    """Return an error's message, without the code such as ``not_found`` by which reports group rejected footage."""
-    return error.detail if isinstance(error, FootageError) else str(error)
-
-
-# The computation behind one clip's edits: interpreting clicks, and propagating edits in a background thread.
 
 _logger = logging.getLogger(__name__)
 
@@ -53,6 +42,12 @@ _MAX_PRELOADED_FRAMES = 250  # longer clips are decoded only after the first edi
 _PUBLISH_BATCH = 12  # propagated frames per revision; the page fetches masks again after each revision
 _CLICK_THREAD = ThreadPoolExecutor(1, "review click")  # only one, as every computing thread keeps memory of its own
 _JPEG_QUALITY = 92
+
+
+def failure_message(error: Exception) -> str:
+    """Log why background work failed, and return the message for the page, without a code such as ``not_found``."""
+    _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "review", exc_info=error)
+    return error.detail if isinstance(error, FootageError) else str(error)
 
 
 class FrameStore:
@@ -206,8 +201,7 @@ class EditWorker:
                         self._propagate_local_edit(edit, frames)
                     return_free_memory()
             except Exception as error:  # the page displays it, and the next edit retries
-                _logger.log(logging.DEBUG if isinstance(error, GwmError) else logging.ERROR, "propagate", exc_info=True)
-                self.error = f"cannot propagate edits to other frames: {message_of(error)}"
+                self.error = f"cannot propagate edits to other frames: {failure_message(error)}"
             self.stage = ""
             with self._lock:
                 self._has_ended = self._is_stopped or self._is_closing.is_set()

@@ -15,8 +15,8 @@ from tasks.base.errors import FootageError, InputError
 from tasks.base.options import ObjectOptions
 from tasks.base.settings import Settings
 from tasks.inspection.trace import trace
-from tasks.review.corrections.clip import ClipReview
-from tasks.review.corrections.corrections import Click, Delete, Join, Name, Prompt, Split, new_id, object_names
+from tasks.review.clip import ClipReview
+from tasks.review.corrections import Click, Delete, Join, Name, Prompt, Split, new_id, object_names
 from tests.tasks.support.two_squares import pictures, segmented, write_video
 
 NUM_FRAMES = 6

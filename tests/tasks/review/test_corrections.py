@@ -7,10 +7,11 @@ import pytest
 
 from model.masks.regions import PackedRegion
 from tasks.base.errors import InputError, NewerReleaseError
-from tasks.review.corrections.corrections import (
+from tasks.review.corrections import (
     Click,
     Confirm,
     Delete,
+    Effect,
     Join,
     Name,
     Split,
@@ -23,8 +24,7 @@ from tasks.review.corrections.corrections import (
     read_corrections,
     unused_id,
 )
-from tasks.review.corrections.effect import Effect
-from tasks.review.corrections.match_ids import match_objects, remap_ids
+from tasks.review.predicted import match_objects, remap_ids
 
 FOUND = np.array([[1, 1, 0, 0, 2, 2]] * 3, np.uint8)
 

@@ -3,7 +3,7 @@ import pytest
 
 from model.masks.shapes import iou
 from tasks.review.local_edits.clicks import LabelFreeClicks
-from tasks.review.local_edits.propagate import propagate_edit
+from tasks.review.propagation import propagate_edit
 from tasks.review.session.worker import FrameStore
 
 NUM_FRAMES = 6

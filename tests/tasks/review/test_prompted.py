@@ -13,8 +13,9 @@ from benchmarks.clicks import deepest
 from model.masks.propagation import Keyframe, interpolate_mask, update_keyframe
 from model.masks.regions import PackedRegion
 from model.sam2.embedding import Embedding
-from tasks.review.corrections.corrections import (
+from tasks.review.corrections import (
     Confirm,
+    Effect,
     Prompt,
     Stroke,
     apply_corrections,
@@ -23,8 +24,7 @@ from tasks.review.corrections.corrections import (
     new_id,
     read_corrections,
 )
-from tasks.review.corrections.effect import Effect
-from tasks.review.prompted.tracker import choose_keyframes, shot_around
+from tasks.review.propagation import choose_keyframes, shot_around
 from tasks.review.session.open_clip import OpenClip
 from tasks.weights.sam2 import load_sam2
 from tests.shared import SHARED, shared_or_skip
@@ -132,7 +132,7 @@ class TestBear:
 
     @pytest.fixture(autouse=True)
     def _bear(self, tmp_path, sam2_weights, monkeypatch):
-        monkeypatch.setattr("tasks.review.prompted.tracker._NUM_KEYFRAMES", 2)
+        monkeypatch.setattr("tasks.review.propagation._NUM_KEYFRAMES", 2)
         frames, masks = (
             sorted(shared_or_skip(SHARED / f"data/davis16_train/{kind}/480p/bear").iterdir())[: self.NUM_FRAMES]
             for kind in ("JPEGImages", "Annotations")
@@ -204,7 +204,7 @@ class TestBear:
 @pytest.mark.minutes(cpu=2)
 @pytest.mark.shared
 def test_a_ball_near_two_kittens_becomes_an_object_and_a_tail_joins_them(tmp_path, sam2_weights, monkeypatch):
-    monkeypatch.setattr("tasks.review.prompted.tracker._NUM_KEYFRAMES", 1)
+    monkeypatch.setattr("tasks.review.propagation._NUM_KEYFRAMES", 1)
     video = cv2.VideoCapture(str(shared_or_skip(SHARED / "data/footage/two_kittens_box_over_ball.mp4")))
     frames = [video.read()[1] for _ in range(2)]
     (tmp_path / "kittens").mkdir()

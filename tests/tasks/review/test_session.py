@@ -12,7 +12,7 @@ import pytest
 
 import gwm
 from tasks.base.errors import InputError
-from tasks.review.corrections.corrections import Stroke, new_id
+from tasks.review.corrections import Stroke, new_id
 from tasks.review.session.open_clip import OpenClip
 from tasks.review.session.priority import PRIORITY
 from tasks.review.session.session import ReviewSession

@@ -13,9 +13,9 @@ from PIL import Image
 import gwm
 from model.masks.shapes import nearest_object
 from tasks.evaluation.youtube_vis import compare_tracks
-from tasks.review.corrections.clip import ClipReview
-from tasks.review.corrections.corrections import Delete, Join, new_id
-from tasks.review.corrections.match_ids import match_objects
+from tasks.review.clip import ClipReview
+from tasks.review.corrections import Delete, Join, new_id
+from tasks.review.predicted import match_objects
 from tasks.segmentation.objects import read_clip_ids
 from tests.tasks.support.crowd import NUM_FRAMES, corner, label_map, write_result
 from tests.tasks.support.two_squares import segmented, write_video

@@ -10,7 +10,7 @@ import pytest
 from tasks.dataset.rejections import RecordedRejection
 from tasks.ingest.ingest import prepare_ingest
 from tasks.ingest.worker import IngestJob, IngestWorker
-from tasks.review.session.browser import write_proxy_video
+from tasks.review.session.session import write_proxy_video
 from tests.raw_streams import jpeg
 from tests.tasks.segmentation.runs.test_segment import read_video, run
 from tests.tasks.support.moving_square import square_clip

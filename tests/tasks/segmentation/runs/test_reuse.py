@@ -18,7 +18,7 @@ from tasks.footage import frames as frames_module
 from tasks.footage import identity
 from tasks.prediction.spec import PredictorSpec
 from tasks.registry.digest import values_of
-from tasks.review.corrections.clip import ClipReview
+from tasks.review.clip import ClipReview
 from tasks.segmentation.objects import read_clip_ids
 from tasks.segmentation.results.finished import read_any_summary
 from tasks.segmentation.results.formats import MASK_FORMATS

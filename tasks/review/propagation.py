@@ -1,4 +1,4 @@
-"""Track a prompted mask through its shot.
+"""Propagates an edit from its frame to the others: a prompt with SAM 2, any other edit by optical flow.
 
 SAM 2 takes about half a second per frame on two cores, so it runs only on keyframes, in an ROI around the object.
 Optical flow fills in the frames between them. Each further click picks different keyframes, so clicks add up.
@@ -19,13 +19,13 @@ from model.masks.propagation import Keyframe, interpolate_mask, propagate_mask, 
 from model.masks.regions import PackedRegion
 from model.masks.resize import resize_area, resize_linear
 from model.masks.roi import padded_roi
-from model.masks.shapes import Image, Mask, Pixel, area, component_at, inner_distance, select_components
+from model.masks.shapes import Ids, Image, Mask, Pixel, area, component_at, inner_distance, iou, select_components
 from model.sam2.embedding import Embedding, PromptedTrack
 from model.sam2.memory import Memory
 from model.sam2.network import Sam2
 from model.threads import mapped
-from tasks.review.corrections.clip import ClipReview
-from tasks.review.corrections.corrections import Prompt, edited_frames, prompt_points, prompts_for
+from tasks.review.clip import ClipReview
+from tasks.review.corrections import Prompt, edited_frames, prompt_points, prompts_for
 from tasks.segmentation.results.finished import cuts_of
 
 _NUM_KEYFRAMES = 10  # in a short shot
@@ -39,6 +39,11 @@ _REFINED_WEIGHT = 0.2
 _REFINED_LOGIT = 1.0  # keeps the result of earlier clicks wherever SAM 2 is uncertain
 _THIN_DEPTH = 0.05  # of the ROI's side; no pixel of a rope or a stick lies deeper inside its mask
 _CUT_DIFFERENCE = 12  # mean absolute difference, in grey levels, above which a chunk boundary is a cut
+
+# of strokes and label-free clicks
+_SOURCE_INTERVAL = 4  # frames warped from the same source: warping frame by frame would round slow motion to zero
+_MIN_SNAP_OVERLAP = 0.5
+_MIN_AREA_FRACTION = 0.2  # of the edited region; below this it counts as lost
 
 
 def choose_keyframes(start: int, end: int, gap: float, avoid: Collection[int], required: Collection[int]) -> list[int]:
@@ -109,7 +114,7 @@ class ObjectTracker:
             image = self.image(frame)
             original = self.original(frame)
             mask = original
-            track.misses = track.misses + 1
+            track.misses += 1
             if track.misses <= _MAX_MISSES or original.any():
                 expected = propagate_mask(track.mask, last.image, image) | track.mask if track.misses == 1 else original
                 expected = expected | self._related_components(frame, original, expected)
@@ -227,3 +232,42 @@ def propagate_prompt(
 
 def _resize(mask: Mask, size: tuple[int, int]) -> Mask:
     return mask if mask.shape == size else resize_linear(mask.view(np.uint8) * np.uint8(255), size) > 127
+
+
+def propagate_edit(
+    read: Callable[[int], Image],
+    num_frames: int,
+    frame: int,
+    region: Mask,
+    target: int,
+    ids: Callable[[int], Ids],
+    locked: Collection[int] = (),
+) -> Iterator[tuple[int, Mask]]:
+    """Warp a stroke or a label-free click both ways until it is lost; yield each frame with the pixels that change.
+
+    Args:
+        read: Returns a frame at the size of the masks.
+        num_frames: The length of the clip.
+        frame: The edited frame.
+        region: The pixels that the user assigned to ``target`` there.
+        target: An object id, or 0 for the background.
+        ids: Returns the id map of a frame before this edit.
+        locked: Frames at which propagation stops.
+    """
+    min_area = _MIN_AREA_FRACTION * area(region)
+    for direction in (range(frame + 1, num_frames), range(frame - 1, -1, -1)):
+        source = read(frame)
+        source_mask = region
+        for other in direction:
+            image = read(other)
+            mask = propagate_mask(source_mask, source, image)
+            if other in locked or area(mask) <= min_area:
+                break
+            current = ids(other)
+            if not target:  # snap an erasure to predicted components, whose boundaries beat those of the warped mask
+                whole = select_components(current > 0, mask, lambda size, overlap: overlap > _MIN_SNAP_OVERLAP * size)
+                mask = whole if iou(whole, mask) > _MIN_SNAP_OVERLAP else mask
+            if (other - frame) % _SOURCE_INTERVAL == 0:
+                source = image
+                source_mask = mask
+            yield other, mask & (current != target)

@@ -22,10 +22,11 @@ from tasks.base.credentials import conceal
 from tasks.base.documents import read_document
 from tasks.base.errors import InputError, StorageError
 from tasks.base.local_paths import restore_path
-from tasks.review.corrections.corrections import (
+from tasks.review.corrections import (
     MAX_FILE_BYTES,
     Confirm,
     Correction,
+    Effect,
     Join,
     Name,
     PixelEdit,
@@ -43,18 +44,23 @@ from tasks.review.corrections.corrections import (
     review_record,
     unused_id,
 )
-from tasks.review.corrections.effect import Effect
-from tasks.review.corrections.match_ids import match_objects, pack_id_maps, remap_ids, unpack_id_maps
-from tasks.review.corrections.prediction import PREDICTED_FOLDER, UncorrectedObjects
+from tasks.review.predicted import (
+    PREDICTED_FOLDER,
+    UncorrectedObjects,
+    match_objects,
+    pack_id_maps,
+    remap_ids,
+    unpack_id_maps,
+)
 from tasks.segmentation.measures import small
 from tasks.segmentation.objects import read_ids
 from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
 from tasks.segmentation.results.finished import read_any_summary
 from tasks.segmentation.results.gallery import refresh_gallery
 from tasks.segmentation.results.result_folder import CORRECTIONS_FILE, CORRECTIONS_FOLDER, RESULT_FILE, ResultFolder
+from tasks.segmentation.upgrade import label_folder
 from tasks.storage.location import location
 
-_MASK_FOLDERS = (PREDICTED_FOLDER, "objects", "masks")  # the first that exists is used; old releases wrote only masks
 _NO_FRAMES = (0, -1)
 
 Span = tuple[int, int]
@@ -110,9 +116,8 @@ class ClipReview:
         """Return the id map of a frame without any corrections."""
         self._require_frame(frame)
         with self._lock:  # saving replaces the whole folder
-            for folder in _MASK_FOLDERS:
-                if (file := self.folder / folder / f"{frame:05d}.png").exists():
-                    return read_ids(file)
+            if (file := self._predicted_folder() / f"{frame:05d}.png").exists():
+                return read_ids(file)
         raise StorageError(f"{self.folder} has no mask of frame {frame}: segment the clip again")
 
     def ids(self, frame: int, before: Correction | None = None) -> Ids:
@@ -268,8 +273,7 @@ class ClipReview:
         with results.scratch(self.name) as folder:
             write_corrected(self.folder, folder, clip, on_frame)
             if corrections:
-                predicted = next(path for name in _MASK_FOLDERS if (path := self.folder / name).exists())
-                shutil.copytree(predicted, folder / PREDICTED_FOLDER)
+                shutil.copytree(self._predicted_folder(), folder / PREDICTED_FOLDER)
                 prediction.write(folder)
             with self._lock:  # no correction may arrive between this copy and the swap of the folders
                 results.keep_corrections(self.name, folder)
@@ -320,6 +324,10 @@ class ClipReview:
         }
         whole_clip = (0, self.num_frames - 1)
         return whole_clip if correction.object in extended else self._lifetimes.get(correction.object, whole_clip)
+
+    def _predicted_folder(self) -> Path:
+        kept = self.folder / PREDICTED_FOLDER
+        return kept if kept.exists() else label_folder(self.folder)
 
     def _effect_file(self, correction: Correction) -> Path:
         return self.folder / CORRECTIONS_FOLDER / f"{correction.id}.npz"

@@ -6,9 +6,12 @@ produces take seconds to compute, so they are stored too, in ``corrections/<id>.
 
 from __future__ import annotations
 
+import io
 import json
 import uuid
+import zipfile
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from itertools import groupby
 from typing import Annotated, Literal
 
@@ -21,7 +24,6 @@ from model.masks.shapes import Ids, Mask, Pixel, component_at
 from tasks.base.documents import load_json
 from tasks.base.errors import InputError
 from tasks.base.release import stamped, unstamped
-from tasks.review.corrections.effect import Effect
 
 ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]
 ObjectOrBackground = Annotated[int, Field(ge=0, le=MAX_ID)]
@@ -120,6 +122,60 @@ MAX_FILE_BYTES = 256 << 20  # of corrections.json; the longest stroke takes 140 
 _NEWEST_FORMAT = 4  # 2 added prompts, 3 added ``Prompt.merges``, 4 added ids above 255
 _CORRECTIONS = TypeAdapter(tuple[Correction, ...])
 _CORRECTION: TypeAdapter[Correction] = TypeAdapter(Correction)
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Effect:
+    """The masks that a click or a stroke produced.
+
+    Attributes:
+        regions: The mask in each affected frame.
+        predicted_ids: Downsampled predicted id map of the edited frame, to match object ids after a new segmentation.
+        is_propagated: Whether propagation to the other frames has finished.
+        keyframes: The frames that SAM 2 segmented during propagation.
+    """
+
+    regions: Mapping[int, PackedRegion]
+    predicted_ids: Ids
+    is_propagated: bool = False
+    keyframes: tuple[int, ...] = ()
+
+    def pack(self) -> bytes:
+        """Serialise as an ``.npz`` archive."""
+        stream = io.BytesIO()
+        boxes = [
+            (frame, each.top, each.left, each.height, each.width, len(each.bits))
+            for frame, each in self.regions.items()
+        ]
+        np.savez(
+            stream,
+            boxes=np.array(boxes, np.int64).reshape(-1, 6),
+            bits=np.frombuffer(b"".join(each.bits for each in self.regions.values()), np.uint8),
+            seen=self.predicted_ids,
+            is_spread=np.array(self.is_propagated),
+            key_frames=np.array(self.keyframes, np.int64),
+        )
+        return stream.getvalue()
+
+    @classmethod
+    def unpack(cls, data: bytes, name: str) -> Effect:
+        """Read the output of ``pack``; raises InputError, naming the file, if it is damaged."""
+        try:
+            with np.load(io.BytesIO(data), allow_pickle=False) as stored:
+                boxes = stored["boxes"]
+                bits = stored["bits"].tobytes()
+                predicted_ids = stored["seen"]
+                is_propagated = bool(stored["is_spread"])
+                keyframes = tuple(map(int, stored.get("key_frames", ())))
+            regions = {}
+            start = 0
+            for frame, top, left, height, width, length in boxes.tolist():
+                packed = bits[start : start + length]
+                regions[frame] = PackedRegion(top=top, left=left, height=height, width=width, bits=packed)
+                start += length
+        except (ValueError, KeyError, OSError, EOFError, zipfile.BadZipFile) as error:
+            raise InputError(f"{name} is damaged ({error}): restore it, or undo that correction") from error
+        return cls(regions=regions, predicted_ids=predicted_ids, is_propagated=is_propagated, keyframes=keyframes)
 
 
 def new_id() -> str:

@@ -9,8 +9,8 @@ from functools import cache
 import numpy as np
 
 from model.masks.shapes import Ids, Mask, Pixel, area, click_disc, component_at, nearest_object, touching_object
-from tasks.review.corrections.corrections import Click, Correction, Prompt, new_id, prompt_points
-from tasks.review.prompted.segmenter import FrameSegmenter
+from tasks.review.corrections import Click, Correction, Prompt, new_id, prompt_points
+from tasks.review.segmenter import FrameSegmenter
 
 # of a click from an object, in the units of ``nearest_object``
 _EDGE_DISTANCE = 0.1

@@ -1,18 +1,64 @@
-"""Match object ids between two segmentations of a clip, so that corrections can be replayed on new masks."""
+"""The objects of a clip as they were predicted, to which its corrections refer.
+
+Saving overwrites them in ``result.json``, so a copy is kept. If the clip is segmented again, their ids are matched with
+the new ones, so that the corrections can be replayed.
+"""
 
 from __future__ import annotations
 
 import io
+import json
 import zipfile
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
 
 import numpy as np
+from pydantic import TypeAdapter, ValidationError
 
 from model.masks.resize import resize_nearest
 from model.masks.shapes import Ids
-from tasks.review.corrections.corrections import Correction, named_ids, unused_id
+from tasks.base.documents import read_json
+from tasks.base.errors import InputError
+from tasks.base.release import stamped, unstamped
+from tasks.review.corrections import Correction, named_ids, unused_id
+from tasks.segmentation.objects import FoundObject, measure_objects, read_ids, read_objects
+from tasks.segmentation.results.result_folder import RESULT_FILE
+from tasks.storage.location import location
 
-_MIN_OVERLAP = 0.5  # intersection over the smaller area
+PREDICTED_FOLDER = "found"
+"""Keeps the predicted id maps and the ``UncorrectedObjects`` once corrected ones have replaced them."""
+
+_FILE = "objects.json"
+_MIN_OVERLAP = 0.5  # of two objects that match: intersection over the smaller area
+
+
+@dataclass(frozen=True, kw_only=True)
+class UncorrectedObjects:
+    """The objects of a clip before any correction, and the warning that its result had."""
+
+    objects: tuple[FoundObject, ...]
+    doubt: str | None
+
+    @classmethod
+    def read(cls, result: Path) -> UncorrectedObjects:
+        """Read it from the result folder of a clip; raises InputError if its copy is damaged."""
+        kept = result / PREDICTED_FOLDER
+        if not kept.exists():
+            return cls(objects=read_objects(result), doubt=json.loads((result / RESULT_FILE).read_bytes()).get("doubt"))
+        file = kept / _FILE
+        if not file.exists():  # only the id maps are left, so the confidence of a deleted object is unknown
+            label_maps = map(read_ids, sorted(kept.glob("*.png"), key=lambda path: int(path.stem)))
+            confidence = {each.id: each.confidence for each in read_objects(result)}
+            return cls(objects=measure_objects(label_maps, confidence), doubt=None)
+        try:
+            return TypeAdapter(cls).validate_python(unstamped(read_json(location(file)), str(file)))
+        except (ValidationError, AttributeError) as error:
+            raise InputError(f"{file} is damaged: expected the predicted objects; restore or delete it") from error
+
+    def write(self, result: Path) -> None:
+        """Store it beside the predicted id maps of a result folder."""
+        (result / PREDICTED_FOLDER / _FILE).write_text(json.dumps(stamped(asdict(self))), encoding="utf-8")
 
 
 def pack_id_maps(id_maps: Mapping[int, Ids]) -> bytes:
