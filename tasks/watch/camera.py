@@ -12,21 +12,23 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
+import cv2
+import numpy as np
+
+from model.masks.resize import downscale
 from model.masks.shapes import Image
 from tasks.base.credentials import redact
 from tasks.base.errors import FootageError, GwmError
 from tasks.base.text import plural
 from tasks.decoding.feed_session import Feed, FeedFrame
 from tasks.footage.files import base_name
-from tasks.watch.addresses import STDIN
 from tasks.watch.analysis import Analysis, Outputs
-from tasks.watch.clips import is_same_view
 from tasks.watch.models import WatchModel
 from tasks.watch.policies import retry_seconds
 from tasks.watch.recordings import Recording, Span, fingerprint, recording_span
 from tasks.watch.records import CameraStatus, FileReport, Report, StatusReport
 from tasks.watch.regions import Regions
-from tasks.watch.sources import Camera
+from tasks.watch.sources import STDIN, Camera
 from tasks.watch.tracks import Moment
 
 logger = logging.getLogger(__name__)
@@ -36,6 +38,7 @@ _STATUS_SECONDS = 0.18
 _STATUS_CLOCK_SECONDS = 1.0  # of a pipe that is faster than real time; a longer step would count as a gap
 _UNWATCHED_PREVIEW_SECONDS = 60.0
 _STABLE_SECONDS = 30.0  # a connection that lasted this long resets the backoff
+_MAX_SEAM_LEVELS = 12  # the median difference between consecutive frames of one view
 _OVERLAP = "some files cover the same time; if they are from several cameras, give each its own source in a YAML file"
 
 
@@ -65,7 +68,9 @@ class CameraRunner:
         self._analysis: Analysis | None = None
         self._last_image: Image | None = None
         self._scanned: list[FileReport] = []  # read to their end, but the analysis may still hold events of theirs
-        self._reported = self._reported_clock = self._previewed = -math.inf
+        self._reported = -math.inf
+        self._reported_clock = -math.inf
+        self._previewed = -math.inf
         self._period = 0.0
         self._analysed = time.monotonic()
 
@@ -185,7 +190,7 @@ class CameraRunner:
 
     def _read(self, feed: Feed, moment_of: Callable[[FeedFrame], Moment], state: str) -> None:
         frame = feed.read(1 / self.camera.settings.fps)
-        if frame and self._last_image is not None and not is_same_view(self._last_image, frame.image):
+        if frame and self._last_image is not None and not _is_same_view(self._last_image, frame.image):
             self._end_analysis()
         analysis = self._analysis = self._analysis or Analysis(self.camera, self.model, self._outputs, self._report)
         while frame:
@@ -241,3 +246,9 @@ def _describe(error: Exception) -> str:
         return error.detail
     logger.debug("unexpected error", exc_info=error)
     return redact(str(error) if isinstance(error, GwmError) else f"{type(error).__name__}: {error}")
+
+
+def _is_same_view(first: Image, second: Image) -> bool:
+    """Return whether one clip may join two frames."""
+    small = [downscale(each, 64) for each in (first, second)]
+    return first.shape == second.shape and bool(np.median(cv2.absdiff(small[0], small[1])) <= _MAX_SEAM_LEVELS)

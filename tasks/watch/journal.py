@@ -1,4 +1,7 @@
-"""A file of JSON lines that survives ``kill -9`` and a full disk."""
+"""A file of JSON lines that survives ``kill -9`` and a full disk, and an index of the events in such a file.
+
+The index serves the page's filters and counts. It is in memory, and rebuilt at every start.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,15 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tasks.base.errors import InputError, NewerReleaseError
-from tasks.storage.links import TEMPORARY_SUFFIX
+from tasks.storage.location import temporary_beside
 from tasks.watch.records import FORMAT
+
+_SCHEMA = """
+create table marks (time real, offset integer, camera text, kind text, name text,
+    primary key (time, offset, kind, name)) without rowid;
+create table counts (hour text, camera text, kind text, name text, time real, count integer,
+    primary key (hour, camera, kind, name)) without rowid;
+"""
 
 
 def parse_record(line: bytes | str, name: str) -> dict[str, Any]:
@@ -92,8 +102,7 @@ class Journal:
         Returns the records that ``changes`` applied to. New lines go to the end.
         """
         changed = []
-        temporary = self.path.with_name(f".{self.path.name}{TEMPORARY_SUFFIX}")
-        try:
+        with temporary_beside(self.path) as temporary:
             with self.path.open("rb") as old, temporary.open("wb") as new:
                 for line in old:
                     if line.strip() and (record := json.loads(line))["id"] in changes:
@@ -104,19 +113,7 @@ class Journal:
                 new.flush()
                 os.fsync(new.fileno())
             temporary.replace(self.path)
-        finally:
-            temporary.unlink(missing_ok=True)
         return changed
-
-
-# An in-memory index of ``events.jsonl`` for the page's filters and counts. It is rebuilt at every start.
-
-_SCHEMA = """
-create table marks (time real, offset integer, camera text, kind text, name text,
-    primary key (time, offset, kind, name)) without rowid;
-create table counts (hour text, camera text, kind text, name text, time real, count integer,
-    primary key (hour, camera, kind, name)) without rowid;
-"""
 
 
 class Count(NamedTuple):

@@ -102,7 +102,8 @@ class ModelFollower:
         self._settings = settings
         self._warn = warn
         self.model = load_watch_model(None if self._alias else reference, settings)
-        self._unusable = self._problem = ""
+        self._unusable = ""
+        self._problem = ""
 
     @property
     def follows_alias(self) -> bool:

@@ -1,4 +1,7 @@
-"""Decides what the watcher tells the user, so that a lasting problem does not fill the log."""
+"""What the watcher tells the user: the recordings that it is about to scan, and problems.
+
+A lasting problem is reported so rarely that it does not fill the log.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,11 @@ _REPEAT_SECONDS = 3600.0
 _LOAD_WINDOW_SECONDS = 10.0
 _MAX_DELAY_SECONDS = 60.0
 _OVERLOAD = 0.1  # fraction of frames dropped; a few are dropped whenever a long clip is cut
+_ORIGINS = {
+    "metadata": "the video's creation time",
+    "modified": "the modification time (a guess)",
+    "sequence": "the end of the previous file",
+}
 
 
 class Notices:
@@ -89,15 +97,6 @@ class Notices:
                 self.say_hourly(f"{status.camera}: {text}", key=f"overload {status.camera}")
 
 
-# What a scan is about to read: each camera's files, their time span, and where those times come from.
-
-_ORIGINS = {
-    "metadata": "the video's creation time",
-    "modified": "the modification time (a guess)",
-    "sequence": "the end of the previous file",
-}
-
-
 def describe_recordings(camera: Camera, limits: DecodeLimits) -> str:
     """Return one line about a camera's recordings."""
     files = camera.recordings
@@ -106,7 +105,8 @@ def describe_recordings(camera: Camera, limits: DecodeLimits) -> str:
     text = f"{camera.name}: {plural(len(files), 'file')} ({names})"
     if not spans:
         return f"{text}, unreadable"
-    start, end = local_time(min(span.start for _, span in spans)), local_time(max(span.end for _, span in spans))
+    start = local_time(min(span.start for _, span in spans))
+    end = local_time(max(span.end for _, span in spans))
     counts = Counter(_ORIGINS.get(span.source, f"the path ({each.facts.origin})") for each, span in spans)
     origins = ", ".join(origin if n == len(files) else f"{origin} for {n}" for origin, n in counts.items())
     return f"{text}, {start:%Y-%m-%d %H:%M:%S %Z} to {end:%Y-%m-%d %H:%M:%S %Z}; times from {origins}"

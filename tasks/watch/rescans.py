@@ -29,7 +29,7 @@ _SAME_PLACE = 0.02  # of the frame
 class _Stored(NamedTuple):
     id: str
     camera: str
-    recording: str | None  # earlier releases stored none
+    recording: str | None  # None if the event was stored without a fingerprint
     start: float
     offset: float
     points: tuple[tuple[float, ...], ...]

@@ -1,4 +1,7 @@
-"""Turns the user's sources (URLs, devices, recordings and YAML files) into cameras."""
+"""Turns the user's sources (URLs, devices, recordings and YAML files) into cameras.
+
+A camera that no YAML file names gets its name from its own source, and the name stays with that source.
+"""
 
 from __future__ import annotations
 
@@ -8,26 +11,35 @@ import os
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
 from typing import Annotated, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 from pydantic import BaseModel, ConfigDict, Field, field_validator
 
-from tasks.base.credentials import conceal, conceal_credentials
+from tasks.base.credentials import (
+    SECRET_URIS,
+    STREAM_SCHEMES,
+    conceal,
+    conceal_credentials,
+    is_concealed,
+    password_of,
+    reveal,
+)
 from tasks.base.documents import load_yaml, naming_odd_spaces, read_document
 from tasks.base.errors import InputError
 from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.base.text import plural
+from tasks.decoding.packets import LIVE_PROTOCOLS
 from tasks.decoding.tls import may_use_tls, parse_certificates
 from tasks.footage.discovery import discover
-from tasks.footage.files import extension, natural_key
+from tasks.footage.files import VIDEO_EXTENSIONS, extension, natural_key
 from tasks.footage.search import FootageItem
 from tasks.storage.location import location
-from tasks.watch.addresses import live_address
 from tasks.watch.layouts import LAYOUTS, custom_layout, parse_zone, read_path
 from tasks.watch.recordings import Recording, group_by_camera, in_order
 from tasks.watch.regions import Name, Regions, validated
@@ -35,7 +47,9 @@ from tasks.watch.tracks import EventRules
 
 logger = logging.getLogger(__name__)
 
-# Names of the cameras that no YAML file names. A name comes from the camera's own source, and stays with it.
+STDIN = "-"
+_VARIABLE = re.compile(r"\$\{(\w+)\}")
+_DEVICE = re.compile(r"/dev/(video\d+|v4l/.+)")
 
 _DEFAULT_PORTS = {"rtsp": 554, "rtsps": 322, "rtmp": 1935, "rtmps": 443, "http": 80, "https": 443}
 _WORD = r"(?:(?:h26[45])?[A-Za-z][a-z]{0,11}(?:[A-Z][a-z]{2,11})?\d{0,3}|\d{1,4})"
@@ -68,7 +82,7 @@ class Identity(NamedTuple):
 def address_identity(address: str) -> Identity:
     """Return the identity of a live source. Its name has the host, the path and the channel, but no secret."""
     if "://" not in address:
-        name = "stdin" if address == "-" else Path(address).name
+        name = "stdin" if address == STDIN else Path(address).name
         exact = _hash(address)
         return Identity((name, f"{name} #{exact[:6]}"), (exact,))
     name = _name_of(address, _is_harmless)
@@ -139,9 +153,6 @@ def choose_names(
 
 def _hash(*parts: str) -> str:
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:12]
-
-
-# Turns the user's sources (URLs, devices, recordings and YAML files) into cameras.
 
 
 class CameraSettings(Regions, EventRules):
@@ -312,3 +323,52 @@ def _videos(sources: Sequence[str], out: Path | None) -> tuple[FootageItem, ...]
     if len(videos) < len(items):
         logger.warning("skipping %s: only videos are scanned", plural(len(items) - len(videos), "image source"))
     return tuple(videos)
+
+
+def live_address(source: str) -> str | None:
+    """Return the address that FFmpeg opens, with the values of ``${VARIABLES}``; None if the source is not live."""
+    if source == STDIN or _DEVICE.fullmatch(source):
+        return source
+    url = _VARIABLE.sub(_variable, reveal(source))
+    scheme, separator, rest = url.partition("://")
+    scheme = scheme.lower()
+    if separator and scheme not in LIVE_PROTOCOLS and STREAM_SCHEMES.fullmatch(scheme):
+        raise InputError(
+            f"{conceal(url)}: expected a stream of {', '.join(LIVE_PROTOCOLS)}. For another protocol, pipe it in: "
+            'ffmpeg -i "$URL" -c copy -f mpegts - | gwm watch -'
+        )
+    if not separator or scheme not in LIVE_PROTOCOLS:
+        return None
+    if scheme.startswith("http") and extension(conceal(url)) in VIDEO_EXTENSIONS - {".mjpg", ".mjpeg", ".flv", ".ts"}:
+        return None
+    if is_concealed(url):
+        raise InputError(f"{url} lacks its secret: give the complete URL, or put that into {SECRET_URIS}")
+    if password := password_of(url) or _password_like_port(rest):  # users rarely encode its reserved characters
+        rest = rest.replace(f":{password}@", f":{quote(unquote(password), safe='')}@", 1)
+    with suppress(ValueError):
+        if (parts := urlsplit(f"{scheme}://{rest}")).hostname and parts.port != 0 and "\xa0" not in rest:
+            return f"{scheme}://{rest}"
+    raise InputError(f"{conceal(url)}: expected a URL such as rtsp://user:password@host:554/path")
+
+
+def _variable(found: re.Match[str]) -> str:
+    if found[1] not in os.environ:
+        raise InputError(f"a source names {found[0]}, but that environment variable is not set")
+    is_login = "@" in found.string[found.end() :]
+    return quote(os.environ[found[1]], safe="") if is_login else os.environ[found[1]]
+
+
+def _password_like_port(rest: str) -> str | None:
+    """Return the password of ``viewer:12/34@host``, which reads like a host, a port and a path with an ``@``."""
+    if not (found := re.fullmatch(r"([^:/?#\[]+):(\d+[/?#].*)@(.+)", rest)):
+        return None
+    user, password, after = found.groups()
+    has_host = re.match(r"[\w.-]+(/|:\d+)|\d+(\.\d+){3}|\[", after)
+    if "." not in user and user != "localhost":
+        return password if has_host or "=" not in password else None
+    if has_host and "=" not in password and not re.fullmatch(r"[\d.]+|localhost", user):
+        raise InputError(
+            "a URL has a possible host both before and after its @: in a password, write # as %23, "
+            "/ as %2F and ? as %3F; in a path, write @ as %40"
+        )
+    return None

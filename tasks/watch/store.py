@@ -14,7 +14,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import json
 import shutil
 import threading
@@ -26,6 +25,8 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
+
+from filelock import FileLock, Timeout
 
 from tasks.base.documents import read_document
 from tasks.base.errors import StorageError
@@ -63,18 +64,18 @@ class EventStore:
         self._num_rewrites = 0
         if not (folder / ".lock").exists():  # a watcher must restart on a full disk too
             prove_writable(location(folder))
-        self._lock_file = (folder / ".lock").open("a")
+        self._folder_lock = FileLock(folder / ".lock", thread_local=False)
+        try:
+            self._folder_lock.acquire(blocking=False)
+        except Timeout:
+            raise StorageError(f"another gwm watch is using {folder}: stop it, or choose another --out") from None
         self._index = EventIndex()
         try:
-            fcntl.flock(self._lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             self._events = Journal(folder / "events.jsonl")
             self._gaps = Journal(folder / "gaps.jsonl")
             self._load()
-        except BaseException as error:
-            self._index.close()
-            self._lock_file.close()
-            if isinstance(error, BlockingIOError):
-                raise StorageError(f"another gwm watch is using {folder}: stop it, or choose another --out") from None
+        except BaseException:
+            self._release()
             raise
         for place in (".", "cameras", "clips/*"):
             for leftover in folder.glob(f"{place}/.*{TEMPORARY_SUFFIX}"):
@@ -103,8 +104,11 @@ class EventStore:
             self.flush()
             if lost := self._events.num_unwritten:
                 self._warn(f"{lost} events are lost, because {self._events.path} could not be written")
-            self._index.close()
-            self._lock_file.close()
+            self._release()
+
+    def _release(self) -> None:
+        self._index.close()
+        self._folder_lock.release()
 
     def add_event(self, report: EventReport, replaces: str | None = None) -> Event:
         """Store an event's files, and its record if it has ended. Returns it with the paths of the files.
@@ -173,7 +177,7 @@ class EventStore:
             self._warn(f"cannot write to {self.folder} ({error.strerror}); the events of the earlier scan stay")
         else:
             self._changes = {}
-            self._num_rewrites = self._num_rewrites + 1
+            self._num_rewrites += 1
             self._delete_files(record[key] for record in replaced for key in ("clip", "thumbnail") if record[key])
             self._load()
         self._rewrite_due = began + (time.monotonic() - began) / _REWRITE_FRACTION
@@ -219,11 +223,8 @@ class EventStore:
         return excess is not None
 
     def _delete_oldest(self, *, is_disk_full: bool) -> None:
-        cause = (
-            "the disk is full"
-            if is_disk_full
-            else f"the clips fill --keep ({(self._keep_bytes or _LIVE_BYTES) / 1e9:g} GB)"
-        )
+        budget = (self._keep_bytes or _LIVE_BYTES) / 1e9
+        cause = "the disk is full" if is_disk_full else f"the clips fill --keep ({budget:g} GB)"
         advice = "free some space" if is_disk_full else "raise --keep"
         self._warn(
             f"{cause}, so the oldest clips in {self.folder} are deleted; their events stay. To keep more, {advice}"

@@ -146,8 +146,8 @@ class EventTrack:
         self.last_seconds = seconds
         self._last = sighting
         self._area = max(self._area, sighting.area)
-        self._confidence_sum = self._confidence_sum + sighting.confidence
-        self._num_frames = self._num_frames + 1
+        self._confidence_sum += sighting.confidence
+        self._num_frames += 1
         self.best = max(self.best, sighting, key=lambda each: each.prominence)
         self._recent_area = max(sighting.area, _STEADY_AREA * self._recent_area)
         if sighting.area < _REMNANT * self._recent_area:

@@ -11,18 +11,46 @@ from urllib.parse import urlsplit
 
 from tasks.base.documents import load_yaml
 from tasks.base.errors import InputError
-from tasks.watch.sources import Camera
+from tasks.watch.regions import Regions
+from tasks.watch.sources import Camera, named
+from tasks.watch.store import EventStore
 
 _MAX_SINGLES = 16
 _TIMESTAMP = re.compile(r"(?<!\d)((?:19|20)\d\d)[-_./]?(\d\d)[-_./]?(\d\d)[-_.T /]?(\d\d)[-_.:h/]?(\d\d)[-_.:m]?(\d\d)")
 _DIGITS = re.compile(r"[\d\-_. ]+")
 
 
-def former_names(
+def adopt_former_cameras(
+    cameras: Sequence[Camera], drawn: Mapping[str, Regions], store: EventStore, warn: Callable[[str], None]
+) -> tuple[dict[str, Sequence[str]], dict[str, Regions]]:
+    """Return the entries of ``sources.json`` and the ``drawn`` regions, with those of cameras from before that file.
+
+    Such a camera keeps its name. If it is now split or merged, its successors get its regions.
+    """
+    known = store.read_document("sources")
+    drawn = dict(drawn)
+    configured = {each.name for each in cameras if each.identity is None}
+    legacy = {*drawn, *store.read_document("state")} - known.keys() - configured
+    new = [each for each in named(cameras, known) if each.name not in known]
+    if not (legacy and new):
+        return known, drawn
+    formers = _former_names(new, legacy, {each["file"]: each["camera"] for each in store.recorded_events()}, warn)
+    num_heirs = Counter(name for names in formers for name in names)
+    for camera, names in zip(new, formers, strict=True):
+        if camera.identity and len(names) == 1 and num_heirs[names[0]] == 1:
+            known[names[0]] = camera.identity.hashes
+            continue
+        for name in (name for name in names if name in drawn and name != camera.name):
+            drawn[camera.name] = drawn.get(camera.name, Regions()).joined(drawn[name])
+            warn(f"{camera.name} has the regions that were drawn on {name!r}; check them on the page")
+    return known, drawn
+
+
+def _former_names(
     cameras: Sequence[Camera], stored: Collection[str], files: Mapping[str, str], warn: Callable[[str], None]
 ) -> list[list[str]]:
     """Return for each camera those of the ``stored`` names that it had. ``files`` maps a file to its events' camera."""
-    uris = [each.uri for camera in cameras if camera.identity for each in camera.recordings] if stored else []
+    uris = [each.uri for camera in cameras if camera.identity for each in camera.recordings]
     keys = dict(zip(uris, _camera_keys(uris), strict=True))
     homes = defaultdict(set)
     for uri, name in files.items():
@@ -40,7 +68,7 @@ def former_names(
             found += [name for name in endings if name in stored and folders in homes.get(name, [folders])]
         return list(dict.fromkeys(found))
 
-    return [[name for name in names_of(camera) if name in stored] if stored else [] for camera in cameras]
+    return [[name for name in names_of(camera) if name in stored] for camera in cameras]
 
 
 def _as_number(name: str) -> list[str]:

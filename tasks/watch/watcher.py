@@ -19,16 +19,16 @@ from tasks.compute.allocation import num_cpus
 from tasks.storage.location import location, prove_writable
 from tasks.watch.analysis import Outputs
 from tasks.watch.camera import Orders
-from tasks.watch.enrolment import enrol
 from tasks.watch.models import ModelFollower
 from tasks.watch.notices import Notices, describe_recordings
 from tasks.watch.options import WatchOptions
 from tasks.watch.policies import GapFinder, retry_seconds
 from tasks.watch.records import CameraStatus, Event, EventReport, FileReport, Gap, Report, SampleReport, StatusReport
-from tasks.watch.regions import Regions
+from tasks.watch.regions import Regions, validated
 from tasks.watch.rescans import Rescans
-from tasks.watch.sources import Camera
+from tasks.watch.sources import Camera, named
 from tasks.watch.store import EventStore
+from tasks.watch.upgrade import adopt_former_cameras
 from tasks.watch.workers import CameraGroup, RemoteGroup, assign_cameras
 
 _MODEL_CHECK_SECONDS = 10.0
@@ -198,7 +198,7 @@ class Watcher:
                     reports = group.exchange(orders, None if model is sent else model)
                 except ServiceError as error:
                     sent = None
-                    num_failures = num_failures + 1
+                    num_failures += 1
                     for each in group.cameras:
                         self._handle(
                             StatusReport(replace(self.statuses[each.name], state="offline", detail=str(error)))
@@ -281,3 +281,19 @@ class Watcher:
             with suppress(StorageError):
                 for camera, picture in self._pictures.items():
                     location(self.store.picture_path(camera)).write_bytes(picture)
+
+
+def enrol(
+    cameras: Sequence[Camera], store: EventStore, warn: Callable[[str], None]
+) -> tuple[list[Camera], dict[str, Regions]]:
+    """Return the cameras with the names by which the folder knows them, and their drawn regions. Records new names."""
+    stored = {name: validated(Regions, each, "regions.json") for name, each in store.read_document("regions").items()}
+    known, drawn = adopt_former_cameras(cameras, stored, store, warn)
+    cameras = named(cameras, known)
+    known |= {each.name: each.identity.hashes if each.identity else known.get(each.name, ()) for each in cameras}
+    with suppress(StorageError):  # a watcher must start on a full disk too
+        if drawn != stored:
+            store.write_document("regions", {name: each.model_dump() for name, each in drawn.items()})
+        if cameras:
+            store.write_document("sources", known)
+    return cameras, drawn

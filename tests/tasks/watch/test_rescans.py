@@ -12,9 +12,9 @@ import pytest
 
 import gwm
 from tasks.watch.camera import CameraRunner
-from tasks.watch.enrolment import enrol
 from tasks.watch.sources import find_cameras
 from tasks.watch.store import EventStore
+from tasks.watch.watcher import enrol
 from tests.architecture import ROOT
 from tests.tasks.support.passing_ball import frames, read_lines, write, write_cameras
 
