@@ -7,7 +7,7 @@ import os
 import reprlib
 from collections.abc import Iterable
 from numbers import Integral, Real
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -15,6 +15,9 @@ from tasks.base.credentials import conceal, map_strings
 from tasks.base.errors import InputError
 from tasks.base.options import check_max_pixels
 from tasks.base.text import plural
+
+if TYPE_CHECKING:
+    from tasks.footage.arrays import MemoryFootage
 
 MODEL = "realtime, models:/NAME@alias, runs:/ID or a folder"
 _MAX_NAMES = 5  # of clips in one error message
@@ -83,11 +86,15 @@ def _as_tuple(value: Any) -> tuple[Any, ...]:
     return tuple(value) if isinstance(value, Iterable) and not isinstance(value, str | bytes) else (value,)
 
 
-def known_formats(formats: tuple[str, ...], object_ids: tuple[int, ...]) -> None:
-    """Check that the formats exist, and that one of them can show the chosen objects."""
-    from tasks.segmentation.results.formats import require_formats  # imports torch, so the cheap checks come first
+def as_footage(source: Any, fps: Any) -> tuple[str | MemoryFootage, float | None]:
+    """Return a path with the frame rate that replaces its own, or frames in memory, which carry theirs, and None."""
+    from tasks.footage.arrays import MemoryFootage, check_frame_rate
 
-    require_formats(formats, object_ids)
+    if not is_path(source):
+        return MemoryFootage(source, **as_numbers(fps=fps)), None
+    if (frame_rate := as_numbers(fps=fps).get("fps")) is not None:
+        check_frame_rate(frame_rate)
+    return as_path("source", source, "a path or URI"), frame_rate
 
 
 def single_clip(source: str) -> str:

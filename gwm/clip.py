@@ -1,11 +1,15 @@
-"""The result of ``segment``: a clip and its tracked objects."""
+"""The result of ``segment``: a clip, its tracked objects, and the temporary folder that it has without ``out``."""
 
 from __future__ import annotations
 
 import base64
+import os
 import shutil
+import subprocess
+import tempfile
+import weakref
 from collections.abc import Iterator
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,10 +18,12 @@ from numpy.typing import NDArray
 
 from gwm.entry import entry_point, require_supported_system
 from gwm.masks import Masks
-from gwm.temporary import TemporaryFolder
 
 if TYPE_CHECKING:
     from tasks.segmentation.objects import FoundObject
+
+
+_REMOVE_AT_END_OF_INPUT = 'exec 3<&0; (read -r line <&3; rm -rf -- "$0") &'
 
 
 class ClipObject:
@@ -127,12 +133,10 @@ class Clip:
         """The tracked objects, ordered by id."""
         require_supported_system()
         from tasks.segmentation.objects import read_objects
+        from tasks.segmentation.upgrade import label_folder
 
-        place = self._folder / "objects"
         found = read_objects(self._folder)
-        if not place.exists():  # legacy results have a single object, which is the whole foreground
-            return [ClipObject(each, self.masks) for each in found]
-        maps = Masks(place, self._temporary)
+        maps = Masks(label_folder(self._folder), self._temporary)
         return [ClipObject(each, maps.of_object(each.id)) for each in found]
 
     @property
@@ -166,3 +170,49 @@ class Clip:
         if kind == "image/png":
             return f'<img src="{data}" style="max-width: 100%">'
         return f'<video src="{data}" style="max-width: 100%" controls loop muted autoplay></video>'
+
+
+class TemporaryFolder:
+    """A folder that is removed with the last reference to this object, or when the process ends.
+
+    It is pickled by value: the receiving process gets a folder of its own with the same files.
+    """
+
+    def __init__(self, files: dict[str, bytes] | None = None) -> None:
+        root = _process_root(os.getpid(), tempfile.gettempdir())
+        root.mkdir(mode=0o700, exist_ok=True)  # the system may have removed it while it was empty
+        self.path = Path(tempfile.mkdtemp(dir=root))
+        self._finalizer = weakref.finalize(self, _remove, self.path, os.getpid())
+        for name, content in (files or {}).items():
+            (self.path / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.path / name).write_bytes(content)
+
+    def __reduce__(self) -> tuple[type[TemporaryFolder], tuple[dict[str, bytes]]]:
+        files = (file for file in self.path.rglob("*") if file.is_file())
+        return TemporaryFolder, ({str(file.relative_to(self.path)): file.read_bytes() for file in files},)
+
+    def keep_until_exit(self) -> None:
+        """Keep the folder for the rest of the process, because the caller has its path and may use it at any time."""
+        self._finalizer.detach()
+
+
+@cache
+def _process_root(process: int, parent: str) -> Path:
+    """Create the folder that holds all temporary results of a process, and arrange its removal.
+
+    Exit handlers are not enough, because process pools terminate their workers without running them. A background
+    shell waits on a pipe that the operating system closes however this process ends, and then removes the folder.
+    """
+    root = Path(tempfile.mkdtemp(prefix="gwm_", dir=parent)).resolve()
+    weakref.finalize(_process_root, _remove, root, process)
+    read_end, _write_end = os.pipe()  # the write end stays open on purpose
+    command = ["/bin/sh", "-c", _REMOVE_AT_END_OF_INPUT, str(root)]
+    null = subprocess.DEVNULL
+    subprocess.run(command, stdin=read_end, stdout=null, stderr=null, start_new_session=True, check=False)
+    os.close(read_end)
+    return root
+
+
+def _remove(folder: Path, owner: int) -> None:
+    if os.getpid() == owner:  # a forked process inherits the finalizer, but does not own the folder
+        shutil.rmtree(folder, ignore_errors=True)

@@ -1,4 +1,8 @@
-"""What every function of the Python API does before and after its own work."""
+"""What every function of the Python API does before and after its own work.
+
+It refuses an unsupported system, and another module named ``model``, ``tasks`` or ``pipelines`` that shadows or has
+overwritten a package of gwm.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import metadata, util
 from pathlib import Path
-
-# Detect when another module named ``model``, ``tasks`` or ``pipelines`` shadows or overwrites a package of gwm.
 
 _PACKAGES = ("model", "tasks", "pipelines")
 _FOLDER = Path(__file__).resolve().parents[1]
@@ -41,9 +43,6 @@ def overwritten(error: ImportError) -> PackageClashError | None:
                 f"other's files: {_ADVICE}"
             )
     return None
-
-
-# What every function of the Python API does before and after its own work.
 
 
 @contextmanager

@@ -11,8 +11,6 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from gwm.temporary import TemporaryFolder
-
 
 class Masks:
     """The masks of a clip: a read-only boolean array ``[t, h, w]`` that loads only the frames you index.
@@ -43,14 +41,14 @@ class Masks:
     ndim = 3
     """Always 3."""
 
-    def __init__(self, folder: str | Path, _temporary: TemporaryFolder | None = None) -> None:
+    def __init__(self, folder: str | Path, _temporary: object = None) -> None:
         files = [file for file in Path(folder).absolute().glob("*.png") if file.stem.isdecimal()]
         if not files:
             from tasks.base.errors import InputError
 
             raise InputError(f"no masks in {folder}: expected 00000.png, 00001.png, ... as gwm segment writes them")
         self._files: list[Path | bytes] = [*sorted(files, key=lambda file: int(file.stem))]
-        self._temporary = _temporary
+        self._temporary = _temporary  # its folder exists as long as this reference
         self._id: int | None = None
 
     def of_object(self, object_id: int) -> Masks:
@@ -108,7 +106,8 @@ class Masks:
         file = self._files[frame]
         with Image.open(io.BytesIO(file) if isinstance(file, bytes) else file) as image:
             levels = np.asarray(image)
-        return levels > 0 if self._id is None else levels == self._id
+            is_binary = self._id is None or image.mode == "L"  # a label map is indexed, or has 16 bits
+        return levels > 0 if is_binary else levels == self._id
 
 
 def _split_index(index: Any) -> tuple[list[Any], int]:

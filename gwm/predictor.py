@@ -1,28 +1,104 @@
-"""A predictor whose networks are loaded once, for any number of clips."""
+"""A predictor whose networks are loaded once, for any number of clips and live streams."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from numpy.typing import ArrayLike
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
 
-from gwm.clip import Clip
+from gwm.clip import Clip, TemporaryFolder
 from gwm.entry import entry_point
-from gwm.stream import Prediction, Stream
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-    from gwm.request import ClipRequest
     from tasks.prediction.clips import ReadableClip
+    from tasks.prediction.live import LiveSegmenter
     from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 
 logger = logging.getLogger("gwm")
 
 _PRESETS = ("default", "quick")
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Prediction:
+    """The objects in one frame, from `Predictor.predict` or `Stream.update`.
+
+    Attributes:
+        index: The frame's position in the clip, from 0.
+        mask: The foreground, ``bool [h, w]``.
+        ids: The id of each pixel's object, with 0 for the background; ``uint8 [h, w]``, or ``uint16`` once the clip
+            has more than 255 objects. A stream always gives ``int32``.
+        boxes: By id, ``(left, top, width, height)`` in pixels of each object that is visible in this frame.
+        confidence: By id, the confidence from 0 to 1 in each of these objects, where there is an estimate.
+    """
+
+    index: int
+    mask: NDArray[np.bool_]
+    ids: NDArray[np.uint8] | NDArray[np.uint16] | NDArray[np.int32]
+    boxes: dict[int, tuple[int, int, int, int]]
+    confidence: dict[int, float]
+
+
+class Stream:
+    """Segments and tracks the frames of one camera as they arrive. Create it with `Predictor.stream`.
+
+    ```python
+    stream = gwm.Predictor.from_pretrained("realtime").stream(fps=25)
+    for frame in camera:
+        found = stream.update(frame)
+        found.mask, found.ids, found.boxes
+    ```
+
+    Its memory does not grow. Ids count from 1, and start again only after 2 147 483 647 objects. Each camera needs a
+    stream of its own, and one thread at a time may use it. The streams of a predictor share its network.
+    """
+
+    def __init__(self, _segmenter: LiveSegmenter) -> None:
+        self._segmenter = _segmenter
+        self._has_warned = False
+        self._has_warned_of_scene = False
+
+    @property
+    def is_camera_moving(self) -> bool:
+        """Whether the camera has left its position within the last second."""
+        return self._segmenter.is_camera_moving
+
+    def update(self, frame: ArrayLike | Image, timestamp: float | None = None) -> Prediction:
+        """Return the objects in the next frame, without delay. The first frame has none.
+
+        The first time that the background model cannot follow a moving camera, a warning goes to the logger ``gwm``.
+        So does the first scene on which a trained detector has not been shown to work; the bundled model then runs.
+
+        Args:
+            frame: One RGB frame, in any form that `segment` takes, of the size of the first. It is not kept.
+            timestamp: When it was taken, in seconds on any increasing clock. Pass it with every frame if frames may be
+                dropped. Without it, a frame follows the last one by one frame period.
+
+        Raises:
+            InputError: If the frame or the timestamp is invalid. The stream then continues as if it had not got them.
+        """
+        from gwm.arguments import as_numbers
+
+        found = self._segmenter.update(frame, as_numbers(timestamp=timestamp).get("timestamp"))
+        index = self._segmenter.num_frames - 1
+        if self._segmenter.is_unreliable and not self._has_warned:
+            self._has_warned = True
+            logger.warning(
+                "the camera moves in frame %d too fast or too close to the scenery to be followed, so the masks are "
+                "unreliable; for recordings of such a camera, the default pipeline is the better choice",
+                index,
+            )
+        if self._segmenter.scene_warning and not self._has_warned_of_scene:
+            self._has_warned_of_scene = True
+            logger.warning("frame %d: %s", index, self._segmenter.scene_warning)
+        return Prediction(index=index, **found._asdict())
 
 
 class Predictor:
@@ -39,11 +115,7 @@ class Predictor:
     """
 
     def __init__(self, _spec: PredictorSpec) -> None:
-        with entry_point():
-            from tasks.base.settings import Settings
-            from tasks.compute.devices import select_device
-
-            self._loaded = _spec.load(select_device(Settings()))
+        self._loaded = load_networks(_spec)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Predictor, (self._loaded.spec,)
@@ -100,9 +172,9 @@ class Predictor:
         on_progress: Callable[[float], None] | None = None,
     ) -> Clip:
         """Segment one clip into a result folder. The arguments, the result and the errors are those of `segment`."""
-        from gwm.request import clip_request
-
-        return self._segment(clip_request(source, out, formats, objects, min_size, min_seconds, fps, on_progress))
+        return segment_clip(
+            lambda: self._loaded, source, out, formats, objects, min_size, min_seconds, fps, on_progress
+        )
 
     @entry_point()
     def predict(
@@ -175,24 +247,64 @@ class Predictor:
         if warning := findings.warning(predictor.config.track_filter):
             logger.warning("%s", warning)
 
-    def _segment(self, request: ClipRequest) -> Clip:
-        from tasks.footage.frames import DecodeOptions
-        from tasks.segmentation.runs.clip_run import SegmentOptions
-        from tasks.segmentation.runs.segment import segment
 
-        decode = DecodeOptions(assumed_frame_rate=request.frame_rate)
-        path = request.footage if isinstance(request.footage, str) else str(request.footage.write(request.folder))
-        (card,) = segment(
-            [path],
-            self._loaded.with_limits(request.limits),
-            request.folder,
-            SegmentOptions(decode=decode, formats=request.formats, chosen=request.chosen),
-            on_progress=lambda now: request.on_progress(now.share or 0.0),
-            splits_albums=False,
-        ).clips
-        if card.doubt:
-            logger.warning("%s: %s", card.name, card.doubt)
-        return Clip(source=path, folder=request.folder / card.name, _temporary=request.temporary, _uri=request.uri)
+def segment_clip(
+    load: Callable[[], LoadedPredictor],
+    source: Any,
+    out: Any,
+    formats: Any,
+    objects: Any,
+    min_size: Any,
+    min_seconds: Any,
+    fps: Any,
+    on_progress: Any,
+) -> Clip:
+    """Check the arguments of ``gwm.segment``, the cheap ones first; only then call ``load`` and segment the clip."""
+    from gwm import arguments as check
+    from tasks.base.options import ObjectOptions
+    from tasks.storage.location import location, prove_writable
+
+    limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
+    formats = check.as_formats(formats)
+    chosen = check.as_object_ids(objects)
+    check.require(on_progress is None or callable(on_progress), "on_progress", on_progress, "a function or None")
+    folder = None if out is None else location(check.as_path("out", out, "a local folder")).local_path
+    footage, frame_rate = check.as_footage(source, fps)
+    uri = check.single_clip(footage) if isinstance(footage, str) else None
+
+    from tasks.footage.frames import DecodeOptions
+    from tasks.segmentation.results.formats import require_formats  # imports torch
+    from tasks.segmentation.runs.clip_run import SegmentOptions
+    from tasks.segmentation.runs.segment import segment
+
+    require_formats(formats, chosen)
+    temporary = None
+    if folder is None:
+        temporary = TemporaryFolder()
+        folder = temporary.path
+    prove_writable(location(folder))
+    loaded = load().with_limits(limits)
+    path = footage if isinstance(footage, str) else str(footage.write(folder))
+    (card,) = segment(
+        [path],
+        loaded,
+        folder,
+        SegmentOptions(decode=DecodeOptions(assumed_frame_rate=frame_rate), formats=formats, chosen=chosen),
+        on_progress=lambda now: on_progress(now.share or 0.0) if on_progress else None,
+        splits_albums=False,
+    ).clips
+    if card.doubt:
+        logger.warning("%s: %s", card.name, card.doubt)
+    return Clip(source=path, folder=folder / card.name, _temporary=temporary, _uri=uri)
+
+
+@entry_point()
+def load_networks(spec: PredictorSpec) -> LoadedPredictor:
+    """Load a predictor on the device that the settings select."""
+    from tasks.base.settings import Settings
+    from tasks.compute.devices import select_device
+
+    return spec.load(select_device(Settings()))
 
 
 def describe(model: str | None, max_pixels: int | None = None, **flags: bool) -> PredictorSpec:

@@ -11,7 +11,6 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import BinaryIO
 
 import numpy as np
 from PIL import Image
@@ -111,8 +110,8 @@ def read_clip_ids(result: Path) -> Iterator[Ids]:
     return map(read_ids, sorted(label_folder(result).iterdir(), key=lambda path: int(path.stem)))
 
 
-def read_ids(file: Path | BinaryIO) -> Ids:
+def read_ids(path: Path) -> Ids:
     """Read a label map. A binary mask gives id 1 for the foreground."""
-    with Image.open(file) as image:
+    with Image.open(path) as image:
         ids = np.asarray(image)
         return ids if image.mode in ("P", "I;16") else (ids > 0).astype(np.uint8)
