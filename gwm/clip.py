@@ -136,7 +136,10 @@ class Clip:
         from tasks.segmentation.upgrade import label_folder
 
         found = read_objects(self._folder)
-        maps = Masks(label_folder(self._folder), self._temporary)
+        place = label_folder(self._folder)
+        if place.name == "masks":  # the whole foreground is the one object
+            return [ClipObject(each, self.masks) for each in found]
+        maps = Masks(place, self._temporary)
         return [ClipObject(each, maps.of_object(each.id)) for each in found]
 
     @property

@@ -106,8 +106,7 @@ class Masks:
         file = self._files[frame]
         with Image.open(io.BytesIO(file) if isinstance(file, bytes) else file) as image:
             levels = np.asarray(image)
-            is_binary = self._id is None or image.mode == "L"  # a label map is indexed, or has 16 bits
-        return levels > 0 if is_binary else levels == self._id
+        return levels > 0 if self._id is None else levels == self._id
 
 
 def _split_index(index: Any) -> tuple[list[Any], int]:

@@ -13,6 +13,11 @@ def upgraded_summary(record: Any) -> Any:
     return dict(zip(("request", "summary"), record, strict=True)) if isinstance(record, list) else record
 
 
+def stored_request(key: str) -> str | None:
+    """Return the part of a result's key that hashes the user's request. Up to 0.2.0, a key had no such part."""
+    return key.partition("-")[0] if "-" in key else None
+
+
 def label_folder(result: Path) -> Path:
     """Return the folder of a result's label maps. Before there was ``objects/``, the foreground was the one object."""
     return result / "objects" if (result / "objects").exists() else result / "masks"

@@ -28,6 +28,7 @@ from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse
 from tasks.segmentation.results.finished import SUMMARY_FILE, cache_key, has_manual_work, read_summary
 from tasks.segmentation.results.result_folder import FOOTAGE_FILE
 from tasks.segmentation.results.write import ClipSummary
+from tasks.segmentation.upgrade import stored_request
 from tasks.storage.location import Location
 from tasks.storage.retries import is_transient
 from tasks.weights.bundled import MOTION_MODEL
@@ -95,13 +96,12 @@ def find_reusable(result: Location, key: str, asked: Mapping[str, Any]) -> Reusa
         return None if _lacked_features(found.summary) and not has_manual_work(result) else found
     if not has_manual_work(result) or (before := stored_provenance(result)) is None:
         return None
-    # Up to 0.2.0 a key had one part, so the options are unknown. Manual work matters more than they do.
-    request = found.key.partition("-")[0] if "-" in found.key else request_key(before, asked)
+    request = stored_request(found.key) or request_key(before, asked)  # manual work counts more than unknown options
     notice = (
         "kept, because it was reviewed or corrected, although another version of gwm made it: to segment it again, "
         f"delete {result.name}/{SUMMARY_FILE}; gwm review then reapplies the corrections"
     )
-    return replace(found, notices=(notice,)) if request == key.partition("-")[0] else None
+    return replace(found, notices=(notice,)) if request == stored_request(key) else None
 
 
 def _lacked_features(summary: ClipSummary) -> bool:
