@@ -58,7 +58,9 @@ def write_export(
 ) -> dict[str, Any]:
     """Write the parts that do not exist yet."""
     snapshot = open_dataset(dataset, version)
-    wanted = parse_gaps(gaps) if gaps not in (None, "none") else None if gaps is None else ()
+    wanted: tuple[int, ...] | None = None
+    if gaps is not None:
+        wanted = () if gaps == "none" else parse_gaps(gaps)
     with Progress("export", key="export") as progress:
         summary = export_dataset(
             snapshot,

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import logging
+import time
+from collections import Counter
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from prefect import flow, get_run_logger, task
@@ -10,27 +13,29 @@ from prefect.events import emit_event
 from prefect.utilities.annotations import opaque
 
 from pipelines.growth import emit_growth
-from pipelines.reports.ingest import IngestRates, publish_drift, report_ingest
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.lock import dataset_lock
-from pipelines.runtime.progress import Progress
+from pipelines.runtime.progress import Progress, log_step, publish_table
 from pipelines.runtime.retries import read_pending_sources, retried
 from tasks.base.errors import ErrorBudgetError, GwmError, InputError
 from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.dataset.catalog import present_recipes
+from tasks.dataset.kept import kept_sentence
 from tasks.dataset.recipe import Recipe
+from tasks.footage.libraries import SKIP_REASONS
 from tasks.ingest.cost import size_notice
 from tasks.ingest.ingest import prepare_ingest, run_ingest
-from tasks.ingest.outcome import IngestSummary, VideoOutcome
+from tasks.ingest.outcome import IngestSummary, VideoOutcome, over_budget
 from tasks.ingest.plan import IngestPlan
 from tasks.ingest.recipes import make_recipe
-from tasks.ingest.report import over_budget
 
 if TYPE_CHECKING:
     from tasks.promotion.drift import DriftReport
 
 logger = logging.getLogger(__name__)
 
+MAX_ROWS = 500
+"""A table lists at most this many videos, rejected ones first."""
 
 _Value = TypeVar("_Value")
 
@@ -120,7 +125,8 @@ def plan_videos(
 @task(**retried(5, 60))
 def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> IngestSummary:
     """Run the plan in Ray actors; a retry processes only the videos that are not published yet."""
-    rates = IngestRates()
+    started = time.monotonic()
+    finished = Counter[str]()
     total = len(plan.to_ingest)
     if notice := size_notice(plan.to_ingest, plan.recipe):
         logger.warning("%s", notice)
@@ -129,9 +135,60 @@ def ingest_videos(plan: IngestPlan, dataset: str, weights: str | None) -> Ingest
         def report(outcome: VideoOutcome) -> None:
             if outcome.kept:
                 get_run_logger().info("%s: %s", outcome.clip, outcome.kept)
-            progress(rates.add(outcome), total, f"{rates.line(total)}, {outcome.clip}")
+            finished.update(videos=1, frames=outcome.num_frames, bytes=outcome.num_bytes)
+            finished[outcome.status] += 1
+            progress(
+                finished["videos"], total, f"{_speed(finished, total, time.monotonic() - started)}, {outcome.clip}"
+            )
 
         return run_ingest(plan, dataset, load_settings(), weights=weights, on_video=report)
+
+
+def _speed(finished: Counter[str], num_videos: int, seconds: float) -> str:
+    """Return a line with frames and megabytes per second, the number of rejections, and the time left."""
+    left = timedelta(seconds=round(seconds / finished["videos"] * (num_videos - finished["videos"])))
+    return (
+        f"{finished['frames'] / seconds:.1f} frames/s, {finished['bytes'] / seconds / 1e6:.1f} MB/s, "
+        f"{finished['rejected']} rejected, {left} left"
+    )
+
+
+@task(**retried(2, 10))
+def report_ingest(outcome: IngestSummary, dataset: str) -> dict[str, Any]:
+    """Log the summary and how much of its footage the dataset holds, attach it to the flow run, and return it."""
+    summary = _plain_summary(outcome) | {"kept": kept_sentence(dataset)}
+    counts = [f"{kind} {outcome.num(kind)}" for kind in ("ingested", "rejected", "skipped")]
+    counts += [f"{kind} {outcome.num(kind)}" for kind in ("renamed", "removed") if outcome.num(kind)]
+    counts += [f"left out {kind} ({n})" for kind, n in outcome.ignored_files.items() if kind in SKIP_REASONS]
+    version = "is empty" if outcome.version is None else f"is at version {outcome.version}"
+    publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
+    publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
+    log_step(f"{', '.join(counts)}; {dataset} {version}")
+    if summary["kept"]:
+        log_step(summary["kept"])
+    return summary
+
+
+def _plain_summary(summary: IngestSummary) -> dict[str, Any]:
+    outcomes = summary.videos
+    by_reason = Counter((outcome.status, outcome.explanation.partition(":")[0]) for outcome in outcomes)
+    first = sorted(outcomes, key=lambda outcome: outcome.status != "rejected")[:MAX_ROWS]
+    shown = ("source", "status", "explanation", "clip", "num_frames")
+    return {
+        "version": summary.version,
+        "num_ingested": summary.num("ingested"),
+        "num_skipped": summary.num("skipped"),
+        "num_rejected": summary.num("rejected"),
+        "num_renamed": summary.num("renamed"),
+        "num_removed": summary.num("removed"),
+        "num_frames": sum(outcome.num_frames for outcome in outcomes),
+        "num_near_duplicates": sum(outcome.num_near_duplicates for outcome in outcomes),
+        "ignored_files": dict(summary.ignored_files),
+        "reasons": [
+            {"status": status, "reason": reason, "videos": number} for (status, reason), number in by_reason.items()
+        ],
+        "videos": [{key: getattr(outcome, key) for key in shown} for outcome in first],
+    }
 
 
 @task(**retried(2, 10))
@@ -143,7 +200,17 @@ def detect_drift(dataset: str, num_added: int) -> dict[str, Any] | None:
     report = compare_footage(dataset, num_added) if num_added else None
     if report is None:
         return None
-    found = publish_drift(report)
+    measures = [
+        {"measure": compared.measure, "changed": compared.has_drifted, "finding": compared.sentence}
+        for compared in report.comparisons
+    ]
+    publish_table(measures, key="drift", description=f"New footage: {report.sentence}. Plots: {report.page}")
+    found = {
+        "has_drifted": report.has_drifted,
+        "sentence": report.sentence,
+        "champion": report.champion,
+        "page": report.page,
+    }
     if report.has_drifted:
         payload = {**found, "dataset": dataset, "version": report.version, "recommendation": "retrain-on-new-footage"}
         emit_event("footage.drifted", resource={"prefect.resource.id": f"footage.{dataset}"}, payload=payload)

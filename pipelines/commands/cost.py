@@ -1,8 +1,10 @@
-"""The cost estimate of ``gwm segment --plan`` and ``gwm plan --segment``, and the formatting of cost estimates."""
+"""The dry runs ``gwm plan`` and ``gwm segment --plan``: what would be done with the footage, and at what cost."""
 
 from __future__ import annotations
 
-from dataclasses import asdict, replace
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 import typer
@@ -13,10 +15,11 @@ from pipelines.runtime.progress import ConsoleProgress
 from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.base.text import plural
 from tasks.dataset.catalog import present_videos
-from tasks.ingest.cost import Cost, estimate_cost, read_headers
+from tasks.dataset.snapshot import StoredVideo
+from tasks.ingest.cost import Cost, ExpectedSize, estimate_cost, read_headers
 from tasks.ingest.ingest import prepare_ingest
+from tasks.ingest.plan import GONE_AND_KEPT, IngestPlan, PlannedVideo
 from tasks.ingest.recipes import make_recipe
-from tasks.ingest.report import plan_lines, plan_totals
 from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.runs.clip_run import SegmentOptions
 from tasks.segmentation.runs.cost import estimate_masks
@@ -84,9 +87,6 @@ def duration_text(seconds: float) -> str:
     return f"{seconds:.1f} s"
 
 
-# ``gwm plan``: show what ``ingest-footage`` would do, and estimate its cost.
-
-
 def plan_footage(
     sources: list[str], dataset: str, request: RecipeRequest, policy: IngestPolicy, *, cost: bool
 ) -> dict[str, Any]:
@@ -111,7 +111,96 @@ def plan_footage(
         "recipe": recipe.model_dump(mode="json"),
         "videos": [asdict(line) for line in lines],
         "ignored_files": dict(plan.ignored_files),
-        "totals": [asdict(total) for total in plan_totals(lines)],
+        "totals": plan_totals(lines),
         "cost": None if estimated is None else asdict(estimated),
         "cost_lines": [] if estimated is None else cost_lines(estimated),
     }
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlanLine:
+    """The plan for one source, for display.
+
+    Attributes:
+        what: The kind of action, such as "new" or "recipe changed".
+        num_bytes: The size of the footage, or of the stored shards if the source is missing.
+        num_frames: The number of stored rows, or the number expected from the header; None if unknown.
+        seconds: The duration of the footage, if it will be ingested.
+    """
+
+    what: str
+    source: str
+    clip: str
+    why: str
+    num_bytes: int = 0
+    num_frames: int | None = None
+    seconds: float | None = None
+
+
+def plan_lines(
+    plan: IngestPlan, footage: Mapping[str, ExpectedSize], stored: Sequence[StoredVideo]
+) -> tuple[PlanLine, ...]:
+    """Return the lines of a plan: the footage in order, then missing videos, then unreadable sources.
+
+    ``footage`` is the result of ``read_headers``, and ``stored`` lists the videos of the dataset.
+    """
+    frames = {video.video_id: video.num_frames for video in stored}
+    lines = [_line(video, footage.get(video.source), frames) for video in plan.videos]
+    prunes = plan.policy.prune
+    gone = [
+        PlanLine(
+            what="to be removed" if prunes else "gone",
+            source=video.source,
+            clip=video.clip,
+            why="gone from source" if prunes else GONE_AND_KEPT,
+            num_bytes=video.num_bytes,
+            num_frames=video.num_frames,
+        )
+        for video in plan.gone
+    ]
+    unread = [
+        PlanLine(
+            what="can not be read",
+            source=rejection.source,
+            clip="",
+            why=f"{rejection.reason}: {rejection.detail}",
+            num_frames=0,
+        )
+        for rejection in plan.rejections
+    ]
+    return (*lines, *gone, *unread)
+
+
+def _line(video: PlannedVideo, footage: ExpectedSize | None, stored_frames: Mapping[str, int]) -> PlanLine:
+    why = video.explanation
+    if footage is not None and footage.problem:
+        why = f"{why}; will be rejected: {footage.problem}"
+    if footage is not None and footage.kept:
+        why = f"{why}; {footage.kept}"
+    return PlanLine(
+        what=video.reason.replace("_", " "),
+        source=video.source,
+        clip=video.clip,
+        why=why,
+        num_bytes=video.wanted.num_bytes,
+        num_frames=footage.num_frames if footage else stored_frames.get(video.wanted.video_id),
+        seconds=footage.seconds if footage else None,
+    )
+
+
+def plan_totals(lines: Sequence[PlanLine]) -> list[dict[str, Any]]:
+    """Return the sums for every kind of line, in the order in which the kinds appear."""
+    kinds = defaultdict[str, list[PlanLine]](list)
+    for line in lines:
+        kinds[line.what].append(line)
+    return [
+        {
+            "what": what,
+            "num_videos": len(group),
+            "num_bytes": sum(line.num_bytes for line in group),
+            "num_frames": sum(line.num_frames or 0 for line in group),
+            "minutes": sum(line.seconds or 0.0 for line in group) / 60,
+            "num_unknown": sum(line.num_frames is None for line in group),
+        }
+        for what, group in kinds.items()
+    ]

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
+from collections.abc import Sequence
 from typing import Annotated, Any
 
 import typer
 
 from pipelines.commands.options import JsonFile, OptionalModel, Quick, Resting, Sam2, with_options
 from pipelines.commands.tables import print_ignored_files, print_table
+from tasks.base.errors import DatasetError, ErrorBudgetError, parse_reasons
 from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.base.text import plural
 
@@ -67,7 +70,6 @@ def ingest(sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy:
     Unreadable footage is recorded as a rejection (see `gwm rejected`) and does not stop the other videos.
     """
     from pipelines.ingest import ingest_footage
-    from tasks.base.errors import ErrorBudgetError
 
     try:
         summary = ingest_footage(sources=sources, dataset=dataset, recipe=recipe, policy=policy)
@@ -132,12 +134,42 @@ def rejected(
     Each row has the stage, the reason, the number of attempts, and the times of the first and the last attempt. To
     retry, run `gwm ingest SOURCES --dataset URI --retry REASON`.
     """
-    from pipelines.commands.rejected import count_reasons, describe_rejected
-
     rows = describe_rejected(uri, reason or ())
     print_table(rows, title=f"rejected by {uri}")
-    typer.echo(f"{len(rows)} rejected" + (f": {count_reasons(rows)}" if rows else ""))
+    counts = ", ".join(f"{number} {name}" for name, number in Counter(row["reason"] for row in rows).most_common())
+    typer.echo(f"{len(rows)} rejected" + (f": {counts}" if rows else ""))
     _write_json(json_file, rows)
+
+
+def describe_rejected(uri: str, reasons: Sequence[str] = ()) -> list[dict[str, Any]]:
+    """Return one row for each rejection of a dataset with one of ``reasons``, or with any; newest first.
+
+    The column ``next_ingest`` says whether an ingest with default options will retry the footage or skip it.
+    Raises InputError for an unknown reason, and DatasetError if the dataset does not exist.
+    """
+    from tasks.dataset.catalog import dataset_exists
+    from tasks.dataset.rejections import read_rejected
+
+    wanted = parse_reasons(reasons or ("all",))
+    recorded = read_rejected(uri)
+    if not recorded and not dataset_exists(uri):
+        raise DatasetError(f"no dataset at {uri}: create it with gwm ingest")
+    defaults = IngestPolicy()
+    return [
+        {
+            "id": rejection.video_id,
+            "source": rejection.source,
+            "stage": rejection.stage,
+            "reason": rejection.reason,
+            "next_ingest": "tries again" if rejection.is_tried_again(defaults) else "leaves it out",
+            "attempts": rejection.attempts,
+            "first_seen": rejection.first_seen.isoformat(timespec="seconds"),
+            "last_seen": rejection.last_seen.isoformat(timespec="seconds"),
+            "detail": rejection.detail,
+        }
+        for rejection in recorded
+        if rejection.reason in wanted
+    ]
 
 
 def _write_json(file: str | None, content: Any) -> None:

@@ -12,7 +12,6 @@ from pipelines.runtime.progress import ConsoleProgress
 from tasks.base.credentials import redact
 from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions
-from tasks.segmentation.runs.cost import estimate_masks
 
 logger = logging.getLogger(__name__)
 
@@ -32,6 +31,7 @@ def announce_long_run(
     """Time a sample of the clips if they have many frames, and print the estimate if it is long."""
     from pipelines.commands.cost import duration_text  # these import Ray, which a short video does not need
     from tasks.ingest.cost import read_headers
+    from tasks.segmentation.runs.cost import estimate_masks
 
     footage = read_headers(clips, options.decode)
     num_frames = sum(each.num_frames or 0 for each in footage.values())

@@ -1,18 +1,11 @@
 """Versioned datasets of frames, optical flow and masks, stored as Delta tables.
 
-::
-
-    open_dataset("./dataset")       a DatasetSnapshot: the videos, clips and shards of one version
-    list_versions, present_videos   the history; the videos of the newest version
-    publish, remove_videos          commit the next version
-    vacuum                          delete files that killed ingests left behind
-
-The rest is imported by module:
-
 ==============  ==================================================================
+``catalog``     opens a version as a ``snapshot`` of videos, clips and shards
 ``frames``      random access to single frames and their optical flow, for training
-``rows``        sequential access to the rows of a clip
-``writer``      writes the rows of a video
+``rows``        sequential access to the rows of a clip; finds damaged shards
+``writer``      writes the rows of a video, which ``publish`` commits
+``vacuum``      deletes files that killed ingests left behind
 ``clips``       per-clip statistics: motion and near-duplicates
 ``masks``       segmentation masks of the frames
 ``windows``     runs of frames: which are held out, and which are sampled

@@ -7,28 +7,34 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from tasks.base.errors import DatasetError
-from tasks.dataset.entries import entries_of, find_entries, read_entries
+from tasks.dataset.entries import entries_of, find_entries, read_entries, recipes_of_entries, videos_of_entries
 from tasks.dataset.recipe import Recipe
 from tasks.dataset.schema import require_frame_columns
-from tasks.dataset.snapshot import (
-    DatasetSnapshot,
-    DatasetVersion,
-    StoredVideo,
-    WrittenShard,
-    recipes_of_entries,
-    videos_of_entries,
-)
+from tasks.dataset.snapshot import DatasetSnapshot, StoredVideo, WrittenShard
 from tasks.dataset.tables import FRAMES_TABLE, find_table, open_table, table_exists, table_uri
 from tasks.storage.location import location
 
 METADATA_KEY = "gwm"
 """Key of the commit metadata that holds a version's totals, so that versions can be listed without opening them."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class DatasetVersion:
+    """One entry of a dataset's history. The time is in UTC."""
+
+    version: int
+    time: datetime
+    operation: str
+    num_videos: int
+    num_clips: int
+    num_frames: int
 
 
 def dataset_exists(uri: str) -> bool:

@@ -24,7 +24,7 @@ from tasks.dataset.catalog import present_ids
 from tasks.dataset.fingerprint import NUM_BYTES, FingerprintBuilder, near_duplicates
 from tasks.dataset.flow_codec import num_clamped_components
 from tasks.dataset.snapshot import ClipKey
-from tasks.dataset.tables import CLIPS_TABLE, find_table, merge_rows, read_table, table_uri
+from tasks.dataset.tables import CLIPS_TABLE, merge_rows, read_table, table_uri
 from tasks.dataset.writer import FrameRow, VideoLabel
 
 CLIPS_SCHEMA = pa.schema(
@@ -118,7 +118,9 @@ class ClipObserver:
         self._motion = 0.0
         self._num_flows = 0
         self._times: tuple[float, float] = (0.0, 0.0)
-        self.num_frames = self.num_clamped = self._num_damaged = 0
+        self._num_damaged = 0
+        self.num_frames = 0
+        self.num_clamped = 0
 
     @property
     def gap(self) -> int:
@@ -141,15 +143,14 @@ class ClipObserver:
 
     def facts(self) -> ClipFacts:
         """Return the measurements after the last row."""
-        label = self.label
         recipe = self.label.recipe
         motion = self._motion / self._num_flows if self._num_flows else None
         return ClipFacts(
-            video_id=label.video_id,
+            video_id=self.label.video_id,
             recipe_hash=recipe.hash(),
-            shot=label.shot,
-            clip=label.clip,
-            source=label.source,
+            shot=self.label.shot,
+            clip=self.label.clip,
+            source=self.label.source,
             first_frame=self._first_frame,
             num_frames=self.num_frames,
             seconds=self._times[1] - self._times[0],
@@ -181,17 +182,9 @@ class JudgedClip:
     kept: bool = True
 
 
-def read_clips(uri: str, columns: Sequence[str] | None = None) -> pa.Table:
+def read_clips(uri: str, columns: Sequence[str] = CLIPS_SCHEMA.names) -> pa.Table:
     """Return the rows of all clips that were ever ingested, with all columns or some."""
-    wanted = CLIPS_SCHEMA if columns is None else pa.schema([CLIPS_SCHEMA.field(name) for name in columns])
-    table = find_table(table_uri(uri, CLIPS_TABLE))
-    if table is None:
-        return wanted.empty_table()
-    stored = {field.name for field in table.schema().fields}
-    found = read_table(table, table_uri(uri, CLIPS_TABLE), [name for name in wanted.names if name in stored])
-    for name in set(wanted.names) - stored:
-        found = found.append_column(name, pa.nulls(len(found), wanted.field(name).type))
-    return found.select(wanted.names).cast(wanted)
+    return read_table(table_uri(uri, CLIPS_TABLE), pa.schema(map(CLIPS_SCHEMA.field, columns)))
 
 
 def record_clips(uri: str, clips: Sequence[JudgedClip]) -> None:
@@ -282,15 +275,11 @@ def describe_clips(clips: Sequence[JudgedClip]) -> str:
 
 def mean_motion(uri: str) -> dict[ClipKey, float | None]:
     """Return ``ClipFacts.mean_motion`` of all clips that were ever ingested."""
-    return _column(uri, "mean_motion")
+    return fact_by_clip(uri, "mean_motion")
 
 
-def num_damaged(uri: str) -> dict[ClipKey, int | None]:
-    """Return ``ClipFacts.num_damaged`` of all clips that were ever ingested; None if ingested before 0.2.0."""
-    return _column(uri, "num_damaged")
-
-
-def _column(uri: str, name: str) -> dict[ClipKey, Any]:
+def fact_by_clip(uri: str, name: str) -> dict[ClipKey, Any]:
+    """Return one of the ``ClipFacts`` of all clips that were ever ingested."""
     names = ["video_id", "recipe_hash", "shot", name]
     columns = (column.to_pylist() for column in read_clips(uri, names).columns)
     return {(video, recipe, shot): value for video, recipe, shot, value in zip(*columns, strict=True)}

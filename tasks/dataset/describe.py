@@ -13,12 +13,12 @@ from datetime import UTC, datetime
 from typing import Any
 
 from model.threads import mapped
-from tasks.dataset.catalog import list_versions, open_dataset
-from tasks.dataset.clips import mean_motion, num_damaged
+from tasks.dataset.catalog import DatasetVersion, list_versions, open_dataset
+from tasks.dataset.clips import fact_by_clip, mean_motion
 from tasks.dataset.masks import ClipMasks, MaskMethod, read_masks
 from tasks.dataset.rejections import RecordedRejection, read_rejected
 from tasks.dataset.rows import read_footer
-from tasks.dataset.snapshot import DatasetSnapshot, DatasetVersion, StoredClip, StoredShard
+from tasks.dataset.snapshot import DatasetSnapshot, StoredClip, StoredShard
 
 MAX_FOOTERS = 64
 """Number of shards measured: enough for stable proportions, few enough for S3 to answer within seconds."""
@@ -57,18 +57,20 @@ def describe_dataset(uri: str, version: int | None = None) -> DatasetDescription
     snapshot = open_dataset(uri, version)
     versions = list_versions(uri)
     motion = mean_motion(uri)
-    damaged = num_damaged(uri)
+    damaged = fact_by_clip(uri, "num_damaged")
+    shards = [shard for video in snapshot.videos for shard in video.shards]
+    measured = shards[:: max(1, math.ceil(len(shards) / MAX_FOOTERS))]
     return DatasetDescription(
         uri=uri,
         version=next(entry for entry in versions if entry.version == snapshot.version),
         newest_version=versions[-1].version,
         num_bytes=snapshot.num_bytes,
-        num_shards=sum(len(video.shards) for video in snapshot.videos),
-        num_measured_shards=len(_measured(snapshot)),
+        num_shards=len(shards),
+        num_measured_shards=len(measured),
         gaps=snapshot.gaps,
         recipes=_recipe_rows(snapshot.clips),
         clips=tuple(_clip_row(clip, motion.get(clip.key), damaged.get(clip.key)) for clip in snapshot.clips),
-        columns=_column_rows(snapshot),
+        columns=_column_rows(snapshot, measured),
         rejected=_rejected_rows(read_rejected(uri)),
         history=version_rows(entry for entry in versions if entry.version <= snapshot.version),
         masks=_mask_rows(read_masks(uri), snapshot.clips),
@@ -119,7 +121,7 @@ def _clip_row(clip: StoredClip, motion: float | None, damaged: int | None) -> Ro
         "frames": clip.num_frames,
         "damaged": damaged,
         "size": f"{clip.width}x{clip.height}",
-        "bytes": sum(shard.num_bytes for shard in clip.shards),
+        "bytes": clip.num_bytes,
         "motion px": None if motion is None else motion * math.hypot(clip.width, clip.height),
         "video": clip.video_id,
         "recipe": clip.recipe_hash[:12],
@@ -127,13 +129,7 @@ def _clip_row(clip: StoredClip, motion: float | None, damaged: int | None) -> Ro
     }
 
 
-def _measured(snapshot: DatasetSnapshot) -> list[StoredShard]:
-    shards = [shard for video in snapshot.videos for shard in video.shards]
-    return shards[:: max(1, math.ceil(len(shards) / MAX_FOOTERS))]
-
-
-def _column_rows(snapshot: DatasetSnapshot) -> tuple[Row, ...]:
-    measured = _measured(snapshot)
+def _column_rows(snapshot: DatasetSnapshot, measured: Sequence[StoredShard]) -> tuple[Row, ...]:
     sizes: Counter[str] = Counter()
     for footer in mapped(lambda shard: read_footer(snapshot.frames / shard.path), measured, 8):
         sizes.update(footer.column_bytes)

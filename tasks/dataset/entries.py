@@ -8,22 +8,29 @@ and reorder rows. A table version that contains such a file is refused, since re
 from __future__ import annotations
 
 import json
+import sys
 import time
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
+from itertools import groupby
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 from deltalake import DeltaTable, Schema
 from deltalake.transaction import AddAction, RemoveAction, create_table_with_add_actions
+from pydantic import ValidationError
 
+from model.memory import return_free_memory
+from tasks.base.credentials import conceal
 from tasks.base.errors import DatasetError
 from tasks.base.release import refuse_newer
+from tasks.dataset.recipe import Recipe
 from tasks.dataset.rows import read_footer, read_shard_rows
 from tasks.dataset.schema import MASKS_FORMAT, SCHEMA_VERSION
-from tasks.dataset.snapshot import StoredShard
+from tasks.dataset.snapshot import StoredShard, StoredVideo
 from tasks.dataset.tables import (
     FRAMES_TABLE,
     MASKS_TABLE,
@@ -36,7 +43,8 @@ from tasks.dataset.tables import (
 from tasks.storage.filesystems import storage_options
 from tasks.storage.location import Location, location
 
-_SHARD_NAME = r"-\d{6,}-[0-9a-f]{24}\.parquet$"  # the first frame, and the hash of the content
+_BATCH_ROWS = 4096
+_SHARD_NAME = r"-\d{6,}-[0-9a-f]{24}\.parquet$"  # how ``shard_name`` ends
 _FRAME_KEY = ("video_id", "recipe_hash", "shot", "frame_index")
 _IDENTIFYING = {
     FRAMES_TABLE: (*_FRAME_KEY, "recipe", "clip", "source", "width", "height"),
@@ -143,7 +151,8 @@ def _how_to_recover(version: int, uri: str) -> str:
             break
         if entries is None or not entries.num_rows:
             continue
-        if not set(entries["path"].to_pylist()) <= file_names(uri):  # removed by another program's VACUUM
+        existing = {file.uri.rpartition("/")[2] for file in location(uri).list()}
+        if not set(entries["path"].to_pylist()) <= existing:  # removed by another program's VACUUM
             break
         if version < open_table(uri).version():
             return f"Use version {earlier} instead"
@@ -153,11 +162,6 @@ def _how_to_recover(version: int, uri: str) -> str:
         )
     command = "gwm ingest" if location(uri).name == FRAMES_TABLE else "gwm segment-dataset"
     return f"No earlier version is complete: restore the folder from a backup, or rename it and run {command} again"
-
-
-def file_names(uri: str) -> set[str]:
-    """Return the names of the files that exist in a table's folder."""
-    return {file.uri.rpartition("/")[2] for file in location(uri).list()}
 
 
 def add_action(shard: StoredShard, constant: Mapping[str, Any], **ranges: tuple[float, float]) -> AddAction:
@@ -224,3 +228,70 @@ def limit_data_skipping(table: DeltaTable, uri: str, entries: pa.Table, metadata
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
+
+
+def videos_of_entries(entries: pa.Table, place: str) -> tuple[StoredVideo, ...]:
+    """Group log entries (``read_entries``) into videos, sorted by clip name, then id.
+
+    Raises DatasetError for an unknown recipe.
+    """
+    if len(entries) > _BATCH_ROWS:
+        return_free_memory()  # of reading the log
+    ordered = entries.sort_by([("min.video_id", "ascending"), ("min.recipe_hash", "ascending")])
+    by_video = groupby(entry_rows(ordered), lambda entry: (entry["min.video_id"], entry["min.recipe_hash"]))
+    groups = (list(rows) for _, rows in by_video)
+    recipe_of = cache(lambda text: _recipe(text, place))
+    videos = (_video(rows, recipe_of(rows[0]["min.recipe"])) for rows in groups)
+    return tuple(sorted(videos, key=lambda video: (video.clip, video.video_id)))
+
+
+def entry_rows(entries: pa.Table) -> Iterator[dict[str, Any]]:
+    """Yield log entries as dictionaries. Converting all at once would take 2 kB for each."""
+    for batch in entries.to_batches(_BATCH_ROWS):
+        yield from batch.to_pylist()
+
+
+def recipes_of_entries(entries: pa.Table, place: str) -> Counter[Recipe]:
+    """Count the videos of each recipe, in the order of their first clip names."""
+    groups = entries.group_by("min.recipe").aggregate([("min.video_id", "count_distinct"), ("min.clip", "min")])
+    counts = Counter[Recipe]()
+    for group in groups.sort_by("min.clip_min").to_pylist():
+        counts[_recipe(group["min.recipe"], place)] += group["min.video_id_count_distinct"]
+    return counts
+
+
+def _video(rows: list[dict[str, Any]], recipe: Recipe) -> StoredVideo:
+    shards = tuple(sorted(map(shard_of_entry, rows), key=lambda shard: (shard.shot, shard.first_frame)))
+    return StoredVideo(
+        video_id=rows[0]["min.video_id"],
+        recipe_hash=sys.intern(rows[0]["min.recipe_hash"]),
+        recipe=recipe,
+        clip=rows[0]["min.clip"],
+        source=conceal(rows[0]["min.source"]),  # earlier releases stored the secrets of a URI
+        width=rows[0]["min.width"],
+        height=rows[0]["min.height"],
+        shards=shards,
+        num_shots=shards[-1].shot + 1,
+        published_ms=max(row["modification_time"] for row in rows),
+    )
+
+
+def shard_of_entry(entry: Mapping[str, Any]) -> StoredShard:
+    """Return the shard that a log entry describes."""
+    return StoredShard(
+        path=entry["path"],
+        num_bytes=entry["size_bytes"],
+        num_rows=entry["num_records"],
+        first_frame=entry["min.frame_index"],
+        shot=entry.get("min.shot") or 0,  # schema version 1 had no shots
+    )
+
+
+def _recipe(text: str, place: str) -> Recipe:
+    try:
+        return Recipe.model_validate_json(text)
+    except ValidationError as error:
+        raise DatasetError(
+            f"{place} was made with a recipe that this version of the project does not know ({text}); "
+            "use the version that made it, or ingest into a new dataset"
+        ) from error

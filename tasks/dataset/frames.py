@@ -131,19 +131,16 @@ class FrameReader:
 
     def read_image(self, clip: int, frame: int) -> Tensor:
         """Return one frame, uint8 RGB [3, H, W]."""
-        row = self._read_row(clip, frame, ("jpeg",))
-        return self._decoded(clip, frame, row["jpeg"])
+        return self._decoded(clip, frame, self._read_value(clip, frame, "jpeg"))
 
     def read_seconds(self, clip: int, frame: int) -> float:
         """Return the time of a frame in seconds since the first frame of its video."""
-        return float(self._read_row(clip, frame, ("time_seconds",))["time_seconds"])
+        return float(self._read_value(clip, frame, "time_seconds"))
 
     def read_annotation(self, clip: int, frame: int) -> Tensor | None:
         """Return the ground-truth mask of a frame, bool [H, W], or None if there is none. Training never reads it."""
-        png = self._read_row(clip, frame, ("annotation",))["annotation"]
-        if png is None:
-            return None
-        return (self._decoded(clip, frame, png) > 0).any(0)
+        png = self._read_value(clip, frame, "annotation")
+        return None if png is None else (self._decoded(clip, frame, png) > 0).any(0)
 
     def read_objects(self, clip: int, frame: int) -> Tensor | None:
         """Return the predicted label map [H, W], uint8 or with ids above 255 int32; None if the clip has no masks."""
@@ -165,7 +162,7 @@ class FrameReader:
             flow = next(keyframe_flows(DisEstimator(), images, (1,), 1, recipe.flow_max_side))[1]
             assert flow is not None
             return torch.nn.functional.interpolate(flow[None], images[0].shape[1:], mode="bilinear")[0]
-        stored = self._read_row(clip, frame, (flow_column(gap),))[flow_column(gap)]
+        stored = self._read_value(clip, frame, flow_column(gap))
         if stored is None:
             raise DatasetError(
                 f"clip {self.clip_name(clip)!r}, frame {frame}: no optical flow over gap {gap}; "
@@ -188,9 +185,9 @@ class FrameReader:
             raise self._damaged(clip, frame, "the stored image is damaged")
         return _to_tensor(pixels)
 
-    def _read_row(self, clip: int, frame: int, columns: tuple[str, ...]) -> StoredRow:
+    def _read_value(self, clip: int, frame: int, column: str) -> Any:
         number, stored = self._stored[clip]
-        return self._read_from(self._snapshots[number].frames, stored, frame, columns)
+        return self._read_from(self._snapshots[number].frames, stored, frame, (column,))[column]
 
     def _read_from(self, folder: Location, clip: StoredClip, frame: int, columns: tuple[str, ...]) -> StoredRow:
         stored = clip.shard_of(frame)

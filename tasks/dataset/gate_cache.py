@@ -17,8 +17,8 @@ from contextlib import suppress
 
 from tasks.base.errors import StorageError
 from tasks.base.release import VERSION
-from tasks.dataset.damage import is_whole_archive
 from tasks.dataset.keyframes import evict
+from tasks.dataset.pseudo_labels import is_whole_archive
 from tasks.dataset.windows import Window
 from tasks.storage.location import Location, location
 

@@ -34,11 +34,19 @@ from model.masks.run_length import run_lengths
 from model.masks.shapes import Ids
 from tasks.base.errors import DatasetError
 from tasks.base.text import plural
-from tasks.dataset.damage import damaged_shards
-from tasks.dataset.entries import add_action, commit_shards, create_table, entries_of, limit_data_skipping, read_entries
-from tasks.dataset.rows import read_rows
+from tasks.dataset.entries import (
+    add_action,
+    commit_shards,
+    create_table,
+    entries_of,
+    entry_rows,
+    limit_data_skipping,
+    read_entries,
+    shard_of_entry,
+)
+from tasks.dataset.rows import damaged_shards, read_rows
 from tasks.dataset.schema import MASKS_FORMAT
-from tasks.dataset.snapshot import ClipKey, DatasetSnapshot, StoredClip, StoredShard, entry_rows, shard_of_entry
+from tasks.dataset.snapshot import ClipKey, DatasetSnapshot, StoredClip, StoredShard, shard_name
 from tasks.dataset.tables import MASKS_TABLE, find_table, retry_commit, table_uri
 from tasks.storage.hashing import hash_bytes
 from tasks.storage.location import Location, location
@@ -180,7 +188,7 @@ def write_masks(uri: str, clip: StoredClip, method: MaskMethod, masks: Iterable[
         for first in rows:  # a shard has a single format, which its log entry states
             data, num_rows = _parquet(chain([first], islice(rows, _FRAMES_PER_FILE - 1)))  # noqa: B031
             start = int(first["frame_index"])
-            name = f"{clip.video_id[:16]}-{clip.shot:04d}-{start:06d}-{hash_bytes(data)[:24]}.parquet"
+            name = shard_name(clip.video_id, clip.shot, start, hash_bytes(data))
             place = mask_folder(uri) / name
             with_retries(partial(place.write_bytes, data))  # retried, since the file may hold an hour of work
             shards.append(

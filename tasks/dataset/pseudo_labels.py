@@ -14,6 +14,9 @@ from __future__ import annotations
 
 import io
 import logging
+import zipfile
+import zlib
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -21,7 +24,6 @@ from jaxtyping import UInt8
 
 from tasks.base.errors import DatasetError
 from tasks.base.release import refuse_newer
-from tasks.dataset.damage import ARCHIVE_ERRORS, is_whole_archive
 from tasks.dataset.windows import Window
 from tasks.storage.location import Location, location
 from tasks.storage.retries import with_retries
@@ -29,6 +31,15 @@ from tasks.storage.retries import with_retries
 logger = logging.getLogger(__name__)
 
 _FORMAT = 1
+_ARCHIVE_ERRORS = (ValueError, KeyError, EOFError, OSError, RuntimeError, zipfile.BadZipFile, zlib.error)
+"""What reading a damaged NumPy archive from memory raises."""
+
+
+def is_whole_archive(content: bytes, array: str) -> bool:
+    """Return whether the bytes are a NumPy archive with this array, all of whose checksums match."""
+    with suppress(*_ARCHIVE_ERRORS), zipfile.ZipFile(io.BytesIO(content)) as archive:
+        return f"{array}.npy" in archive.namelist() and archive.testzip() is None
+    return False
 
 
 def label_file(window: Window, teacher: str) -> Location:
@@ -71,7 +82,7 @@ def read_pseudo_labels(
             row_format = int(archive["format"])
             is_known = row_format == _FORMAT and not (is_optional and array not in archive)
             probabilities = archive[array] if is_known else np.zeros(0, np.uint8)
-    except ARCHIVE_ERRORS as error:
+    except _ARCHIVE_ERRORS as error:
         raise DatasetError(f"{file.uri} is damaged ({error}): the next training computes it again") from error
     refuse_newer(row_format, _FORMAT, file.uri)
     return np.asarray(probabilities)

@@ -15,9 +15,17 @@ from deltalake.transaction import AddAction
 from tasks.base.errors import DatasetError, InputError
 from tasks.base.text import plural
 from tasks.dataset.catalog import METADATA_KEY, totals
-from tasks.dataset.entries import add_action, commit_shards, create_table, entries_of, limit_data_skipping, read_entries
+from tasks.dataset.entries import (
+    add_action,
+    commit_shards,
+    create_table,
+    entries_of,
+    limit_data_skipping,
+    read_entries,
+    videos_of_entries,
+)
 from tasks.dataset.schema import frame_schema
-from tasks.dataset.snapshot import StoredVideo, WrittenShard, videos_of_entries
+from tasks.dataset.snapshot import StoredVideo, WrittenShard
 from tasks.dataset.tables import FRAMES_TABLE, commit_properties, find_table, open_table, retry_commit, table_uri
 
 

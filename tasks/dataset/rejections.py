@@ -13,8 +13,9 @@ from typing import Any
 import pyarrow as pa
 
 from tasks.base.credentials import conceal, is_concealed, redact, reveal
-from tasks.base.errors import Rejection
-from tasks.dataset.tables import REJECTED_TABLE, find_table, merge_rows, read_table, table_exists, table_uri
+from tasks.base.errors import Rejection, is_retried
+from tasks.base.options import IngestPolicy
+from tasks.dataset.tables import REJECTED_TABLE, merge_rows, read_table, table_exists, table_uri
 
 SCHEMA = pa.schema(
     [
@@ -50,11 +51,15 @@ class RecordedRejection(Rejection):
             return "; expected " in self.detail and " mp4, mov, " in self.detail and "H.264" not in self.detail
         return self.reason == "mixed_sizes" and " changes from " in self.detail and self.detail.endswith(" s")
 
+    def is_tried_again(self, policy: IngestPolicy) -> bool:
+        """Return whether an ingest with this policy retries the footage, automatically or on request."""
+        is_automatic = is_retried(self.reason, self.attempts, policy.max_attempts)
+        return is_automatic or self.is_obsolete or self.reason in policy.retry
+
 
 def read_rejected(uri: str) -> tuple[RecordedRejection, ...]:
     """Return all rejections of a dataset, newest first."""
-    table = find_table(table_uri(uri, REJECTED_TABLE))
-    rows = [] if table is None else read_table(table, table_uri(uri, REJECTED_TABLE)).to_pylist()
+    rows = read_table(table_uri(uri, REJECTED_TABLE), SCHEMA).to_pylist()
     rejections = (RecordedRejection(**_concealed(row)) for row in rows)
     return tuple(sorted(rejections, key=lambda rejection: (rejection.last_seen, rejection.source), reverse=True))
 

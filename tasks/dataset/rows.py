@@ -1,28 +1,38 @@
-"""Sequential access to the rows of a clip, one at a time, to preview, verify or export a dataset.
+"""Reads the rows of shards in order, and finds damaged shards. Training uses random access instead (``frames.py``).
 
-A damaged shard raises a DatasetError that names it, and unreachable storage a TransientStorageError. Training uses
-random access instead (``frames.py``).
+A damaged shard raises a DatasetError that names it, and unreachable storage a TransientStorageError.
+
+Finding damage takes one listing of a table, so every run can afford to look. A shard is damaged if it is missing or has
+another size than the log says. It is read and compared with the hash in its name only if it was modified after its
+publication, or if a reader has reported it::
+
+    checks/<table>/last       empty; shards that were modified before it have been checked
+    checks/<table>/<shard>    empty; the shard is reported
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.fs as pafs
 import pyarrow.parquet as pq
 
 from tasks.base.errors import DatasetError, StorageError, TransientStorageError
-from tasks.dataset.damage import report_damage
-from tasks.dataset.snapshot import StoredClip
+from tasks.dataset.snapshot import StoredClip, StoredShard, matches_name
 from tasks.dataset.tables import MASKS_TABLE
+from tasks.storage.hashing import hash_file
 from tasks.storage.location import Location
 from tasks.storage.retries import is_transient
 
 StoredRow = dict[str, Any]
+
+_LAST_CHECK = "last"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,11 +44,7 @@ class ShardFooter:
 
 
 def read_rows(
-    folder: Location,
-    clip: StoredClip,
-    columns: Sequence[str],
-    *,
-    frames: Collection[int] | None = None,
+    folder: Location, clip: StoredClip, columns: Sequence[str], *, frames: Collection[int] | None = None
 ) -> Iterator[StoredRow]:
     """Yield ``columns`` of a clip's rows in frame order, for all frames or only for ``frames``.
 
@@ -56,12 +62,10 @@ def read_footer(shard: Location) -> ShardFooter:
     """Read the footer of a shard. Raises the errors of ``why_unreadable``."""
     with _explained(shard), shard.open_input() as stream:
         metadata = pq.read_metadata(stream)
-        sizes: dict[str, int] = {}
-        for group in range(metadata.num_row_groups):
-            chunks = metadata.row_group(group)
-            for number in range(chunks.num_columns):
-                chunk = chunks.column(number)
-                sizes[chunk.path_in_schema] = sizes.get(chunk.path_in_schema, 0) + chunk.total_compressed_size
+    sizes = Counter[str]()
+    for group in map(metadata.row_group, range(metadata.num_row_groups)):
+        for chunk in map(group.column, range(group.num_columns)):
+            sizes[chunk.path_in_schema] += chunk.total_compressed_size
     return ShardFooter(num_rows=metadata.num_rows, column_bytes=sizes)
 
 
@@ -125,3 +129,61 @@ def _explained(shard: Location) -> Iterator[None]:
         yield
     except (pa.ArrowException, OSError, StorageError) as error:
         raise why_unreadable(shard, error) from None  # is_transient must not classify it by the original error
+
+
+def report_damage(shard: Location) -> None:
+    """Make the next ``damaged_shards`` read this shard. A read-only dataset can not be repaired anyway."""
+    with suppress(StorageError):
+        if not (note := _notes(shard.parent) / shard.name).exists():
+            note.write_bytes(b"")
+
+
+def damaged_shards(
+    folder: Location, published: Iterable[tuple[StoredShard, int]], *, read_only: bool = False
+) -> set[str]:
+    """Return the paths of the damaged ones among shards, each given with its publication in milliseconds of Unix time.
+
+    Raises StorageError if the folder is unreachable.
+    """
+    files = _listing(folder)
+    notes = _listing(_notes(folder))
+    checked_ms = _modified_ms(notes.pop(_LAST_CHECK, None))
+    damaged = set()
+    suspects = []
+    for shard, published_ms in published:
+        file = files.get(shard.path)
+        if file is None or file.size != shard.num_bytes:
+            damaged.add(shard.path)
+        elif shard.path in notes or _modified_ms(file) > max(published_ms, checked_ms - 1):
+            suspects.append(shard.path)
+    altered = {path for path in suspects if not _is_intact(folder / path)}
+    if suspects and not read_only:
+        with suppress(StorageError):  # the next call reads them again
+            for path in altered:
+                (_notes(folder) / path).write_bytes(b"")
+            for path in notes.keys() & (set(suspects) - altered):
+                (_notes(folder) / path).delete()
+            (_notes(folder) / _LAST_CHECK).write_bytes(b"")
+    return damaged | altered
+
+
+def _is_intact(shard: Location) -> bool:
+    with shard.open_input() as stream:
+        return matches_name(shard, hash_file(stream))
+
+
+def _notes(table: Location) -> Location:
+    return table.parent / "checks" / table.name
+
+
+def _listing(folder: Location) -> dict[str, pafs.FileInfo]:
+    try:
+        found = folder.filesystem.get_file_info(pafs.FileSelector(folder.path, allow_not_found=True))
+    except OSError as error:
+        raise StorageError(f"can not list {folder.uri}: {error}") from error
+    return {file.base_name: file for file in found if file.is_file}
+
+
+def _modified_ms(file: pafs.FileInfo | None) -> int:
+    """Return 0 without a file, and for drivers that do not report the time."""
+    return (file.mtime_ns or 0) // 1_000_000 if file else 0

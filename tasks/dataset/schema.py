@@ -18,6 +18,7 @@ from collections.abc import Iterable, Sequence
 import pyarrow as pa
 
 from tasks.base.errors import ConfigError, DatasetError
+from tasks.dataset.recipe import Recipe
 
 SCHEMA_VERSION = 2
 """Part of every recipe. Increase it when the meaning of a stored column changes; ingest then rebuilds all rows."""
@@ -55,25 +56,19 @@ def flow_column(gap: int) -> str:
     return f"flow_{'p' if gap > 0 else 'm'}{abs(gap)}"
 
 
-def frame_schema(gaps: Sequence[int], *, recipe_json: str | None = None) -> pa.Schema:
-    """Return the schema of the frames table. With ``recipe_json``, its metadata holds the recipe and flow resolution.
-
-    Raises ConfigError if a gap is 0 or repeated.
-    """
-    if len(set(gaps)) != len(gaps):
-        raise ConfigError(f"gaps={tuple(gaps)}: expected each frame gap once, such as (1, -1, 2, -2)")
-    columns = [*FRAME_COLUMNS, *((flow_column(gap), pa.binary()) for gap in gaps)]
-    return pa.schema([pa.field(name, kind) for name, kind in columns], metadata=_metadata(recipe_json))
+def frame_schema(gaps: Sequence[int]) -> pa.Schema:
+    """Return the schema of a frames table with optical flow over these distinct gaps."""
+    return pa.schema([*FRAME_COLUMNS, *((flow_column(gap), pa.binary()) for gap in gaps)])
 
 
-def _metadata(recipe_json: str | None) -> dict[str, str] | None:
-    if recipe_json is None:
-        return None
-    return {
+def shard_schema(recipe: Recipe) -> pa.Schema:
+    """Return the schema of a shard, whose metadata holds the recipe and the resolution of its optical flow."""
+    metadata = {
         "gwm.schema_version": str(SCHEMA_VERSION),
-        "gwm.recipe": recipe_json,
+        "gwm.recipe": recipe.model_dump_json(),
         "gwm.flow_steps_per_pixel": str(STEPS_PER_PIXEL),
     }
+    return frame_schema(recipe.gaps).with_metadata(metadata)
 
 
 def require_frame_columns(columns: Iterable[str], place: str) -> None:

@@ -1,28 +1,22 @@
-"""Shards, clips, videos and versions of a dataset as plain values. ``catalog.py`` reads them from the Delta log."""
+"""Shards, clips, videos and snapshots of a dataset as plain values. ``catalog.py`` reads them from the Delta log."""
 
 from __future__ import annotations
 
 import hashlib
-import sys
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from functools import cache, cached_property
+from functools import cached_property
 from itertools import groupby
-from typing import Annotated, Any
+from typing import Annotated
 
-import pyarrow as pa
-from pydantic import Field, ValidationError
+from pydantic import Field
 
-from model.memory import return_free_memory
-from tasks.base.credentials import conceal
 from tasks.base.errors import DatasetError
 from tasks.dataset.recipe import Recipe, flow_frames
 from tasks.dataset.tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.storage.location import Location, location
-
-_BATCH_ROWS = 4096
 
 ClipKey = tuple[str, str, int]
 """Identity of a clip: video_id, recipe_hash, shot."""
@@ -42,6 +36,16 @@ class StoredShard:
     shot: int = 0
 
 
+def shard_name(video_id: str, shot: int, first_frame: int, sha256: str) -> str:
+    """Return the file name of a shard whose bytes have this hash."""
+    return f"{video_id[:16]}-{shot:04d}-{first_frame:06d}-{sha256[:24]}.parquet"
+
+
+def matches_name(shard: Location, sha256: str) -> bool:
+    """Return whether bytes with this hash are those that a shard was written with."""
+    return shard.name.endswith(f"-{sha256[:24]}.parquet")
+
+
 @dataclass(frozen=True, kw_only=True)
 class WrittenShard(StoredShard):
     """A shard that is not published yet, with its video's columns. ``time_range`` bounds its ``time_seconds``."""
@@ -56,13 +60,12 @@ class WrittenShard(StoredShard):
 
 
 @dataclass(frozen=True, kw_only=True)
-class StoredClip:
-    """One shot of a stored video, the unit of training."""
+class StoredFootage:
+    """Shards of one video, ordered by shot and then by frame, with the values that all their rows share."""
 
     video_id: str
     recipe_hash: str
     recipe: Recipe
-    shot: int
     clip: str
     source: str
     width: int
@@ -70,14 +73,26 @@ class StoredClip:
     shards: tuple[StoredShard, ...]
 
     @property
-    def key(self) -> ClipKey:
-        """Identity of the clip."""
-        return self.video_id, self.recipe_hash, self.shot
-
-    @property
     def num_frames(self) -> int:
         """Number of frames in all shards."""
         return sum(shard.num_rows for shard in self.shards)
+
+    @property
+    def num_bytes(self) -> int:
+        """Size of all shards."""
+        return sum(shard.num_bytes for shard in self.shards)
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredClip(StoredFootage):
+    """One shot of a stored video, the unit of training."""
+
+    shot: int
+
+    @property
+    def key(self) -> ClipKey:
+        """Identity of the clip."""
+        return self.video_id, self.recipe_hash, self.shot
 
     def flow_frames(self, gap: int) -> range:
         """Return the frames that have stored optical flow over ``gap``."""
@@ -92,23 +107,14 @@ class StoredClip:
 
 
 @dataclass(frozen=True, kw_only=True)
-class StoredVideo:
+class StoredVideo(StoredFootage):
     """One video of a dataset version, the unit of ingest: all its shots are published and removed together.
 
     Attributes:
-        shards: ordered by shot, then by frame.
         num_shots: shots in the whole video, including those that were skipped as near-duplicates.
         published_ms: when its rows were last written, in milliseconds of Unix time.
     """
 
-    video_id: str
-    recipe_hash: str
-    recipe: Recipe
-    clip: str
-    source: str
-    width: int
-    height: int
-    shards: tuple[StoredShard, ...]
     num_shots: int = 1
     published_ms: int = 0
 
@@ -129,16 +135,6 @@ class StoredVideo:
             )
             for shot, shards in groupby(self.shards, key=lambda shard: shard.shot)
         )
-
-    @property
-    def num_frames(self) -> int:
-        """Number of frames in all shots."""
-        return sum(shard.num_rows for shard in self.shards)
-
-    @property
-    def num_bytes(self) -> int:
-        """Size of all shards."""
-        return sum(shard.num_bytes for shard in self.shards)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -211,82 +207,3 @@ class DatasetSnapshot:
     def num_bytes(self) -> int:
         """Size of all shards."""
         return sum(video.num_bytes for video in self.videos)
-
-
-@dataclass(frozen=True, kw_only=True)
-class DatasetVersion:
-    """One entry of a dataset's history. The time is in UTC."""
-
-    version: int
-    time: datetime
-    operation: str
-    num_videos: int
-    num_clips: int
-    num_frames: int
-
-
-def videos_of_entries(entries: pa.Table, place: str) -> tuple[StoredVideo, ...]:
-    """Group log entries (``read_entries``) into videos, sorted by clip name, then id.
-
-    Raises DatasetError for an unknown recipe.
-    """
-    if len(entries) > _BATCH_ROWS:
-        return_free_memory()  # of reading the log
-    ordered = entries.sort_by([("min.video_id", "ascending"), ("min.recipe_hash", "ascending")])
-    by_video = groupby(entry_rows(ordered), lambda entry: (entry["min.video_id"], sys.intern(entry["min.recipe_hash"])))
-    groups = ((key, list(rows)) for key, rows in by_video)
-    recipe_of = cache(lambda text: _recipe(text, place))
-    videos = (_video(key, rows, recipe_of(rows[0]["min.recipe"])) for key, rows in groups)
-    return tuple(sorted(videos, key=lambda video: (video.clip, video.video_id)))
-
-
-def entry_rows(entries: pa.Table) -> Iterator[dict[str, Any]]:
-    """Yield log entries as dictionaries. Converting all at once would take 2 kB for each."""
-    for batch in entries.to_batches(_BATCH_ROWS):
-        yield from batch.to_pylist()
-
-
-def recipes_of_entries(entries: pa.Table, place: str) -> Counter[Recipe]:
-    """Count the videos of each recipe, in the order of their first clip names."""
-    groups = entries.group_by("min.recipe").aggregate([("min.video_id", "count_distinct"), ("min.clip", "min")])
-    counts = Counter[Recipe]()
-    for group in groups.sort_by("min.clip_min").to_pylist():
-        counts[_recipe(group["min.recipe"], place)] += group["min.video_id_count_distinct"]
-    return counts
-
-
-def _video(key: tuple[str, str], rows: list[dict[str, Any]], recipe: Recipe) -> StoredVideo:
-    shards = tuple(sorted(map(shard_of_entry, rows), key=lambda shard: (shard.shot, shard.first_frame)))
-    return StoredVideo(
-        video_id=key[0],
-        recipe_hash=key[1],
-        recipe=recipe,
-        clip=rows[0]["min.clip"],
-        source=conceal(rows[0]["min.source"]),  # earlier releases stored the secrets of a URI
-        width=rows[0]["min.width"],
-        height=rows[0]["min.height"],
-        shards=shards,
-        num_shots=shards[-1].shot + 1,
-        published_ms=max(row["modification_time"] for row in rows),
-    )
-
-
-def shard_of_entry(entry: Mapping[str, Any]) -> StoredShard:
-    """Return the shard that a log entry describes."""
-    return StoredShard(
-        path=entry["path"],
-        num_bytes=entry["size_bytes"],
-        num_rows=entry["num_records"],
-        first_frame=entry["min.frame_index"],
-        shot=entry.get("min.shot") or 0,  # schema version 1 had no shots
-    )
-
-
-def _recipe(text: str, place: str) -> Recipe:
-    try:
-        return Recipe.model_validate_json(text)
-    except ValidationError as error:
-        raise DatasetError(
-            f"{place} was made with a recipe that this version of the project does not know ({text}); "
-            "use the version that made it, or ingest into a new dataset"
-        ) from error

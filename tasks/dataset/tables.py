@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import random
 import re
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -17,6 +16,7 @@ import pyarrow as pa
 from deltalake import CommitProperties, DeltaTable
 from deltalake.exceptions import CommitFailedError, DeltaError, TableNotFoundError
 from deltalake.table import TableMerger
+from tenacity import retry, retry_if_exception, stop_after_attempt
 
 from tasks.base.errors import DatasetError, StorageError
 from tasks.base.release import VERSION
@@ -50,6 +50,7 @@ _RELEASE_KEY = "gwm.release"
 _MAX_COMMIT_ATTEMPTS = 60
 _LONGEST_PAUSE_SECONDS = 1.0
 _MAX_CAUSE_CHARACTERS = 300
+_FORBIDDEN = re.compile("append-only|features? (are |is )?required|unsupported.*feature", re.IGNORECASE)
 _jitter = random.Random()  # pauses must not consume the random numbers of seeded experiments
 _logger = logging.getLogger(__name__)
 
@@ -101,15 +102,22 @@ def find_table(uri: str) -> DeltaTable | None:
         return None
 
 
-def read_table(table: DeltaTable, uri: str, columns: list[str] | None = None) -> pa.Table:
-    """Return the rows of the table of clips or of rejections, which only describe a dataset's footage."""
+def read_table(uri: str, schema: pa.Schema) -> pa.Table:
+    """Return some columns of the table of clips or of rejections, which only describe a dataset's footage.
+
+    Without a table there are no rows, and a column that it lacks is null.
+    """
+    if (table := find_table(uri)) is None:
+        return schema.empty_table()
+    stored = {field.name for field in table.schema().fields}
     try:
-        return pa.table(table.scan(columns=columns).read_all())
+        found = pa.table(table.scan(columns=[name for name in schema.names if name in stored]).read_all())
     except Exception as error:  # deltalake's reader raises a plain Exception
         raise StorageError(
             f"can not read {uri} ({_causes(error)}): if its storage is reachable, restore this folder from a backup or "
             "delete it, which keeps all frames and masks"
         ) from error
+    return pa.table([found[name] if name in stored else pa.nulls(len(found)) for name in schema.names], schema=schema)
 
 
 def commit_properties(metadata: dict[str, Any] | None = None) -> CommitProperties:
@@ -129,27 +137,40 @@ def retry_commit(commit: Callable[[], Result], uri: str) -> Result:
         DatasetError: a property or feature of the table forbids the transaction.
         StorageError: the commit failed for another reason, or conflicted too often.
     """
-    for attempt in range(_MAX_COMMIT_ATTEMPTS):
-        try:
-            with commit_lock(uri):
-                return commit()
-        except DeltaError as error:
-            if re.search("append-only|features? (are |is )?required|unsupported.*feature", str(error), re.IGNORECASE):
-                raise DatasetError(
-                    f"{uri}: the table does not allow this change ({_causes(error)}), so it was not made; turn off "
-                    "delta.appendOnly or the feature that another program enabled, and run the command again"
-                ) from error
-            # "already exists": two writers created the table at once
-            if not isinstance(error, CommitFailedError) and "already exists" not in str(error):
-                raise StorageError(f"{uri}: commit failed: {_causes(error)}") from error
-            last = error
-        except OSError as error:
-            raise StorageError(f"{uri}: commit failed: {_causes(error)}; nothing was published") from error
-        time.sleep(_jitter.uniform(0, min(_LONGEST_PAUSE_SECONDS, 0.02 * 2**attempt)))
-    raise StorageError(
-        f"{uri}: other writers committed first {_MAX_COMMIT_ATTEMPTS} times in a row ({last}); "
-        "run fewer writers at once, or again later"
-    )
+    try:
+        return _commit_until_first(commit, uri)
+    except DeltaError as error:
+        if _FORBIDDEN.search(str(error)):
+            raise DatasetError(
+                f"{uri}: the table does not allow this change ({_causes(error)}), so it was not made; turn off "
+                "delta.appendOnly or the feature that another program enabled, and run the command again"
+            ) from error
+        if _is_conflict(error):
+            raise StorageError(
+                f"{uri}: other writers committed first {_MAX_COMMIT_ATTEMPTS} times in a row ({error}); "
+                "run fewer writers at once, or again later"
+            ) from None
+        raise StorageError(f"{uri}: commit failed: {_causes(error)}") from error
+    except OSError as error:
+        raise StorageError(f"{uri}: commit failed: {_causes(error)}; nothing was published") from error
+
+
+def _is_conflict(error: BaseException) -> bool:
+    """Return whether another writer committed first, or created the table at the same time."""
+    if not isinstance(error, DeltaError) or _FORBIDDEN.search(str(error)):
+        return False
+    return isinstance(error, CommitFailedError) or "already exists" in str(error)
+
+
+@retry(
+    retry=retry_if_exception(_is_conflict),
+    stop=stop_after_attempt(_MAX_COMMIT_ATTEMPTS),
+    wait=lambda state: _jitter.uniform(0, min(_LONGEST_PAUSE_SECONDS, 0.01 * 2**state.attempt_number)),
+    reraise=True,
+)
+def _commit_until_first(commit: Callable[[], Result], uri: str) -> Result:
+    with commit_lock(uri):
+        return commit()
 
 
 def prune_checkpoints(uri: str, version: int) -> None:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from itertools import pairwise
 
-from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot, StoredClip, StoredVideo
+from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot, StoredClip, StoredFootage, StoredVideo
 
 WINDOW_FRAMES = 80
 """Long enough for the teacher's background model, and short enough to spread a sample over many clips."""
@@ -79,7 +79,7 @@ def hash_bucket(video_id: str) -> int:
     return int(video_id[:8], 16) % 100
 
 
-def camera_of(footage: StoredClip | StoredVideo) -> tuple[str, int, int]:
+def camera_of(footage: StoredFootage) -> tuple[str, int, int]:
     """Return ``Window.camera``."""
     return _without_dates(footage.source.rpartition("/")[0]), footage.width, footage.height
 

@@ -22,8 +22,8 @@ from tasks.base.errors import FootageError, StorageError
 from tasks.base.text import plural
 from tasks.dataset.delivery import FinishedShard, Outbox
 from tasks.dataset.recipe import Recipe
-from tasks.dataset.schema import flow_column, frame_schema
-from tasks.dataset.snapshot import WrittenShard
+from tasks.dataset.schema import flow_column, shard_schema
+from tasks.dataset.snapshot import WrittenShard, shard_name
 from tasks.dataset.tables import FRAMES_TABLE, MASKS_TABLE
 from tasks.storage.hashing import hash_file
 from tasks.storage.links import TEMPORARY_SUFFIX
@@ -152,7 +152,7 @@ class _ShardWriter:
         self._folder = folder
         self._label = label
         self._first_frame = first_frame
-        self._schema = frame_schema(label.recipe.gaps, recipe_json=label.recipe.model_dump_json())
+        self._schema = shard_schema(label.recipe)
         self._constant = vars(label) | {"recipe_hash": label.recipe.hash(), "recipe": label.recipe.model_dump_json()}
         self._size = (0, 0)
         self._times: list[float] = []
@@ -192,7 +192,7 @@ class _ShardWriter:
             with self._file.open("rb") as stream:
                 sha256 = hash_file(stream)
                 num_bytes = stream.tell()
-        name = f"{self._label.video_id[:16]}-{self._label.shot:04d}-{self._first_frame:06d}-{sha256[:24]}.parquet"
+        name = shard_name(self._label.video_id, self._label.shot, self._first_frame, sha256)
         outbox.put(FinishedShard(file=self._file, sha256=sha256, target=self._folder / name))
         return WrittenShard(
             path=name,

@@ -1,4 +1,4 @@
-"""Estimate the cost of an ingest by processing a small sample of it.
+"""Estimate the cost of an ingest, or of other work on footage, by processing a small sample of it.
 
 The sample gives the time and bytes per pixel, which are multiplied by the pixel count of all videos. The reported range
 runs from the cheapest to the most expensive sampled video; it is not a confidence interval. Videos whose stored optical
@@ -10,8 +10,9 @@ from __future__ import annotations
 import math
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from typing import Protocol, TypeVar
 
@@ -31,7 +32,8 @@ from tasks.footage.search import FootageItem
 from tasks.ingest.excerpts import EXCERPT_SECONDS, excerpt_budget, is_short, max_excerpts
 from tasks.ingest.plan import IngestPlan, PlannedVideo
 from tasks.ingest.recipes import recipe_for
-from tasks.ingest.reuse import StaleRowsError, copied_gaps, find_stored
+from tasks.ingest.reuse import copied_gaps, find_stored
+from tasks.ingest.rows import StaleRowsError
 from tasks.ingest.worker import IngestJob, IngestWorker, ingest_pool, is_small_job
 
 SAMPLE_PERCENT = 1.0
@@ -45,7 +47,6 @@ SAMPLE_FRAMES = 48
 _MAX_SMALL_VIDEOS = 32  # the headers of more are not read before Ray starts
 _JPEG_BYTES_PER_PIXEL = 0.2  # typical of 1080p video, like the next
 _FLOW_BYTES_PER_PIXEL = 0.3
-_AS_RECORDED = DecodeOptions()
 _THREADS = 4  # reading headers is I/O-bound
 _PER_VIDEO_ERRORS = (FootageError, InputError, StaleRowsError)
 
@@ -104,6 +105,10 @@ class CostSample:
     kept: str | None = None
 
 
+Samples = dict[str, CostSample | str]
+"""The measurement of each sampled video, or why it failed, by source."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Range:
     """An expected value, and its extrapolations from the cheapest and the most expensive sampled video."""
@@ -134,8 +139,8 @@ class Cost:
     num_sampled_frames: int
     num_videos: int
     num_unknown: int
-    problems: tuple[str, ...] = ()
-    kept: Mapping[str, str] = field(default_factory=dict)
+    problems: tuple[str, ...]
+    kept: Mapping[str, str]
 
 
 def read_headers(
@@ -146,11 +151,10 @@ def read_headers(
     ``on_progress`` is called with the number of videos read so far and their total.
     """
     footage: dict[str, ExpectedSize] = {}
-    headers = mapped(lambda video: (video.source, _read(video, recipe)), videos, _THREADS)
-    for done, (source, found) in enumerate(headers, 1):
-        footage[source] = found
+    for video, found in zip(videos, mapped(partial(_read, recipe=recipe), videos, _THREADS), strict=True):
+        footage[video.source] = found
         if on_progress:
-            on_progress(done, len(videos))
+            on_progress(len(footage), len(videos))
     return footage
 
 
@@ -188,7 +192,7 @@ def settings_for(videos: Sequence[PlannedClip], recipe: Recipe, settings: Settin
     """Return ``settings``, changed to ingest without Ray if the headers of the videos announce little work."""
 
     def work(video: PlannedClip) -> tuple[Recipe, float]:
-        found = _read(video, _AS_RECORDED)  # all frames are decoded at their full size, whatever the recipe keeps
+        found = _read(video, DecodeOptions())  # all frames are decoded at their full size, whatever the recipe keeps
         is_unknown = found.num_frames is None and not found.problem
         return recipe_for(video.source, recipe), math.inf if is_unknown else found.work
 
@@ -240,7 +244,8 @@ class SampleWorker:
                 write_video(folder, label, counted(rows), outbox=outbox)
                 if len(sizes) == SAMPLE_FRAMES:
                     break
-        pixels, num_bytes = (sum(column) for column in zip(*sizes[1:], strict=True)) if sizes[1:] else (0, 0)
+        pixels = sum(num_pixels for num_pixels, _ in sizes[1:])
+        num_bytes = sum(size for _, size in sizes[1:])
         seconds = time.perf_counter() - started
         if video.excerpts:
             seconds += scan_seconds * pixels / (_read(video, self._recipe).work or 1)
@@ -266,26 +271,20 @@ def estimate_cost(
     Returns None if there is nothing to ingest, or if no sample could be processed. The estimate excludes the time to
     start processes and to upload shards.
     """
-    kinds = by_kind(plan)
-    chosen = [video for videos in kinds.values() for video in choose_samples(videos, footage)]
-    samples: dict[str, CostSample] = {}
-    problems: list[str] = []
 
-    def take(result: PoolResult[PlannedVideo]) -> None:
-        if result.status == "done":
-            samples[result.item.source] = result.value
-        elif result.status == "died" or isinstance(result.error, _PER_VIDEO_ERRORS):
-            problems.append(f"{result.item.source}: {result.error}")
-        elif result.error is not None:
-            raise result.error
+    def measure(chosen: Sequence[PlannedVideo], samples: Samples) -> int:
+        def take(result: PoolResult[PlannedVideo]) -> None:
+            if result.error and result.status != "died" and not isinstance(result.error, _PER_VIDEO_ERRORS):
+                raise result.error
+            samples[result.item.source] = result.value if result.status == "done" else str(result.error)
 
-    if not chosen:
-        return None
-    settings = settings_for(plan.to_ingest, plan.recipe, settings)
-    with ingest_pool(plan, len(plan.to_ingest), dataset_uri, settings, weights) as (job, share):
-        reads = {"the footage": [video.source for video in chosen]}
-        run_pool(SampleWorker, (job,), chosen, resources=share, on_result=take, reads=reads)
-    return total_cost(kinds.values(), footage, samples, max(1, share.num_actors), problems) if samples else None
+        fitted = settings_for(plan.to_ingest, plan.recipe, settings)
+        with ingest_pool(plan, len(plan.to_ingest), dataset_uri, fitted, weights) as (job, share):
+            reads = {"the footage": [video.source for video in chosen]}
+            run_pool(SampleWorker, (job,), chosen, resources=share, on_result=take, reads=reads)
+        return max(1, share.num_actors)
+
+    return sampled_cost(by_kind(plan).values(), footage, measure)
 
 
 def by_kind(plan: IngestPlan) -> dict[object, list[PlannedVideo]]:
@@ -307,25 +306,27 @@ def choose_samples(videos: Sequence[AnyClip], footage: Mapping[str, ExpectedSize
     return tuple(readable[(2 * index + 1) * len(readable) // (2 * number)] for index in range(number))
 
 
-def total_cost(
-    kinds: Iterable[Sequence[PlannedClip]],
+def sampled_cost(
+    kinds: Collection[Sequence[AnyClip]],
     footage: Mapping[str, ExpectedSize],
-    samples: Mapping[str, CostSample],
-    num_workers: int,
-    problems: Sequence[str] = (),
+    measure: Callable[[Sequence[AnyClip], Samples], int],
     *,
     by_frames: bool = False,
-) -> Cost:
-    """Sum the cost over groups of videos, extrapolating each group from its own samples.
+) -> Cost | None:
+    """Sum the cost over groups of videos, extrapolating each group from its own samples; None without any.
 
     Args:
         kinds: The groups of videos.
         footage: The headers, by source.
-        samples: The measurements, by source.
-        num_workers: The number of parallel workers, for the report.
-        problems: Errors of failed samples, for the report.
+        measure: Processes the chosen videos, fills in their samples, and returns the number of parallel workers.
         by_frames: Extrapolate time per frame instead of per pixel. Storage is always extrapolated per pixel.
     """
+    chosen = [video for videos in kinds for video in choose_samples(videos, footage)]
+    results: Samples = {}
+    num_workers = measure(chosen, results) if chosen else 0
+    samples = {source: result for source, result in results.items() if isinstance(result, CostSample)}
+    if not samples:
+        return None
     seconds = stored = Range()
     num_videos = num_unknown = 0
     for videos in kinds:
@@ -351,7 +352,7 @@ def total_cost(
         num_sampled_frames=sum(sample.num_frames for sample in samples.values()),
         num_videos=num_videos,
         num_unknown=num_unknown,
-        problems=tuple(problems),
+        problems=tuple(f"{source}: {result}" for source, result in results.items() if source not in samples),
         kept={source: sample.kept for source, sample in samples.items() if sample.kept},
     )
 

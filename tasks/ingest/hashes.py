@@ -1,7 +1,8 @@
-"""A dataset's cache of footage hashes, with which an ingest reads only footage whose stamp has changed.
+"""Identifies footage by its hash: from the dataset's cache, or else by reading it here or on a cluster's workers.
 
-It covers every source that was hashed, so also rejected footage and duplicates. Losing it, or the entries of a
-concurrent ingest, only means that footage is hashed again.
+With the cache, an ingest reads only footage whose stamp has changed. It covers every source that was hashed, so also
+rejected footage and duplicates. Losing it, or the entries of a concurrent ingest, only means that footage is hashed
+again.
 """
 
 from __future__ import annotations
@@ -9,15 +10,23 @@ from __future__ import annotations
 import hashlib
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
+from itertools import chain, groupby
 from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from model.threads import mapped
 from tasks.base.errors import FootageError, Rejection, StorageError
 from tasks.base.limits import DecodeLimits
+from tasks.base.settings import Settings
+from tasks.compute.cluster import ray_session, resources
+from tasks.compute.pool import run_pool
+from tasks.compute.scheduler import PoolResult
+from tasks.compute.shares import Needs
 from tasks.footage.frames import further_streams
 from tasks.footage.identity import read_content, stamp_of, stamps_of, stream_id
 from tasks.footage.search import FootageItem
@@ -33,6 +42,10 @@ FILE_NAME = "source_hashes.v1.parquet"
 _COLUMNS = ("source_sha256", "stamp", "video_id", "num_bytes")  # a URI itself may hold secrets
 _STREAMS = "streams"  # a column that earlier releases neither write nor read
 _SAVE_EVERY_SECONDS = 300.0  # the most hashing that a kill can lose
+_NEEDS = Needs(memory=1e9)
+
+_THREADS = 8
+"""Files hashed in parallel, each with 1 MiB of memory. This hides remote latency, and hashing releases the GIL."""
 
 
 def _key(uri: str) -> str:
@@ -61,14 +74,17 @@ Unread = FootageItem | WantedVideo
 """Footage that is new or has changed, or that an earlier release has hashed without listing its streams."""
 
 
-def item_of(footage: Unread) -> FootageItem:
+OnHashed = Callable[[Hashed | Rejection], None]
+
+
+def _item_of(footage: Unread) -> FootageItem:
     """Return the file or folder."""
     return footage.item if isinstance(footage, WantedVideo) else footage
 
 
-def hash_footage(footage: Unread, limits: DecodeLimits) -> Hashed | Rejection:
+def _hash_footage(footage: Unread, limits: DecodeLimits) -> Hashed | Rejection:
     """Hash footage, unless its hash is known, and list its streams."""
-    item = item_of(footage)
+    item = _item_of(footage)
     try:
         if isinstance(footage, WantedVideo):
             return Hashed(footage, further_streams(item, limits))
@@ -140,3 +156,54 @@ class HashCache:
             _logger.warning("all footage is hashed again, because %s is damaged: %s", self._file.uri, error)
             return {}
         return dict(zip(sources, zip(*values, streams, strict=True), strict=True))
+
+
+def identify(items: Sequence[FootageItem], hashes: HashCache, on_result: OnHashed, settings: Settings | None) -> None:
+    """Call ``on_result`` once for each item, in any order."""
+
+    def take(result: Hashed | Rejection) -> None:
+        if isinstance(result, Hashed):
+            hashes.add(result)
+        on_result(result)
+
+    unknown = []
+    folders = (list(group) for _, group in groupby(items, _listed_folder))
+    is_local = all(item.uri.startswith("/") for item in items)
+    for each in chain.from_iterable(mapped(hashes.look_up, folders, 1 if is_local else _THREADS)):
+        if isinstance(each, Hashed):
+            on_result(each)
+        else:
+            unknown.append(each)
+    if unknown and settings and settings.ray_address and settings.ingest_actors != 0:
+        _hash_on_workers(unknown, take, settings)
+    else:
+        for result in mapped(partial(_hash_footage, limits=(settings or Settings()).decode), unknown, _THREADS):
+            take(result)
+
+
+def _listed_folder(item: FootageItem) -> str:
+    is_alone = item.kind == "frames" or item.uri.startswith("http")
+    return item.uri if is_alone else item.uri.rpartition("/")[0]
+
+
+def _hash_on_workers(items: Sequence[Unread], on_hashed: OnHashed, settings: Settings) -> None:
+    def take(result: PoolResult[Sequence[Unread]]) -> None:
+        detail = f"the worker that read it failed: {result.error!r}"
+        uris = (_item_of(each).uri for each in result.item)
+        failed = (Rejection(source=uri, stage="hash", reason="unavailable", detail=detail) for uri in uris)
+        for each in result.value if result.status == "done" else failed:
+            on_hashed(each)
+
+    batches = [items[start : start + _THREADS] for start in range(0, len(items), _THREADS)]
+    reads = {"the footage": (_item_of(each).uri for each in items)}
+    with ray_session(settings):
+        share = replace(resources(_NEEDS, len(batches), settings), purpose="hashing")
+        run_pool(_HashWorker, (settings.decode,), batches, resources=share, on_result=take, reads=reads)
+
+
+class _HashWorker:
+    def __init__(self, limits: DecodeLimits) -> None:
+        self._limits = limits
+
+    def run(self, items: Sequence[Unread]) -> list[Hashed | Rejection]:
+        return list(mapped(partial(_hash_footage, limits=self._limits), items, _THREADS))

@@ -26,17 +26,22 @@ from tasks.dataset.kept import read_kept
 from tasks.dataset.publish import remove_videos
 from tasks.dataset.recipe import Recipe
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
-from tasks.ingest.allowance import with_allowances
+from tasks.dataset.snapshot import StoredVideo
 from tasks.ingest.cost import settings_for
 from tasks.ingest.find import HashProgress, find_footage, missing_sources
 from tasks.ingest.hashes import HashCache
 from tasks.ingest.outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
-from tasks.ingest.plan import IngestPlan, plan_ingest
+from tasks.ingest.plan import IngestPlan, PlannedVideo, plan_ingest
 from tasks.ingest.publisher import Publisher
+from tasks.ingest.recipes import EXCERPT_BUDGET
 from tasks.ingest.repair import find_damaged, repair_videos
+from tasks.ingest.reuse import copied_gaps
 from tasks.ingest.worker import IngestJob, IngestWorker, ingest_pool
 from tasks.storage.location import location, prove_writable
 from tasks.storage.retries import with_retries
+
+TRAINING_FRAMES = 12_000
+"""What the default training reads: its ``teacher.max_frames``."""
 
 
 def prepare_ingest(
@@ -58,6 +63,7 @@ def prepare_ingest(
         InputError: If no footage is found.
         StorageError: If the dataset is not writable.
     """
+    policy = policy or IngestPolicy()
     if not read_only:
         prove_writable(location(dataset_uri))
     hashes = with_retries(lambda: HashCache(dataset_uri, read_only=read_only))
@@ -67,12 +73,12 @@ def prepare_ingest(
             hashes,
             on_progress,
             retry=not read_only,
-            exclude=policy.exclude if policy else (),
+            exclude=policy.exclude,
             read_stored=lambda: present_videos(dataset_uri),
             settings=settings,
         )
     except InputError:
-        if policy and policy.prune and find_damaged(dataset_uri, read_only=read_only):  # which need no footage to go
+        if policy.prune and find_damaged(dataset_uri, read_only=read_only):  # removing these needs no footage
             return IngestPlan(recipe=recipe, videos=(), policy=policy)
         raise
     del hashes  # frees 400 bytes per video
@@ -89,11 +95,33 @@ def prepare_ingest(
     plan = replace(plan, ignored_files=found.ignored_files)
     if read_only:
         plan = _with_damage(plan, dataset_uri)
-    if not (recipe.excerpt_budget and plan.to_ingest):
-        return plan
-    ids = {video.wanted.video_id for video in plan.to_ingest}
+    return _with_allowances(plan, present, dataset_uri) if recipe.excerpt_budget and plan.to_ingest else plan
+
+
+def _with_allowances(plan: IngestPlan, present: Sequence[StoredVideo], dataset_uri: str) -> IngestPlan:
+    """Let the excerpts of a small dataset exceed their budget, and keep those that an earlier ingest has chosen.
+
+    The videos share the frames that the dataset lacks by their size. A budget below the default is a hard limit.
+    The same bytes and recipe always get their first excerpts again, because masks and caches know clips by number.
+    """
+    recipe = plan.recipe
+    ids = {video.video_id for video in plan.to_ingest}
     ids |= {stored.video_id for video in plan.to_ingest for stored in video.replaces}
-    return with_allowances(plan, present, with_retries(lambda: read_kept(dataset_uri, ids)))
+    kept = with_retries(lambda: read_kept(dataset_uri, ids))
+    written = [video for video in plan.to_ingest if video.reason != "renamed"]
+    replaced = {stored.video_id for video in written for stored in video.replaces}
+    lacking = TRAINING_FRAMES - sum(video.num_frames for video in present if video.video_id not in replaced)
+    frames_per_byte = max(0, lacking) / max(1, sum(video.wanted.num_bytes for video in written))
+    if (recipe.excerpt_budget or 0) < EXCERPT_BUDGET:
+        frames_per_byte = 0
+
+    def allowed(video: PlannedVideo) -> PlannedVideo:
+        reusable = [each for each in video.replaces if each.recipe == recipe or copied_gaps(each.recipe, recipe)]
+        keys = [(video.video_id, recipe.hash()), *((each.video_id, each.recipe_hash) for each in reusable)]
+        before = next(filter(None, map(kept.get, keys)), None)
+        return replace(video, min_frames=round(frames_per_byte * video.wanted.num_bytes), kept_before=before)
+
+    return replace(plan, videos=tuple(allowed(video) if video.action == "ingest" else video for video in plan.videos))
 
 
 def _with_damage(plan: IngestPlan, dataset_uri: str) -> IngestPlan:
@@ -101,7 +129,7 @@ def _with_damage(plan: IngestPlan, dataset_uri: str) -> IngestPlan:
     damaged = {each.video.video_id for each in find_damaged(dataset_uri, read_only=True)}
     videos = (
         replace(video, reason="damaged", explanation="damaged: will be rebuilt from its source")
-        if video.reason == "unchanged" and video.wanted.video_id in damaged
+        if video.reason == "unchanged" and video.video_id in damaged
         else video
         for video in plan.videos
     )
@@ -156,22 +184,19 @@ def _ingest_pending(publisher: Publisher, job: IngestJob, share: PoolResources) 
     """Ingest and commit all pending videos, retrying those that hit a transient failure after the others."""
 
     def process_pending() -> int:
-        num_before = len(publisher.pending)
         videos = publisher.pending
-        writes = {"the dataset": job.dataset_uri}
-        reads = {"the footage": (video.source for video in videos)}
         run_pool(
             IngestWorker,
             (job,),
             videos,
             resources=share,
             on_result=publisher.take,
-            reads=reads,
-            writes=writes,
+            reads={"the footage": (video.source for video in videos)},
+            writes={"the dataset": job.dataset_uri},
             is_wanted=publisher.is_pending,
             next_step=publisher.next_step,
         )
-        return num_before - len(publisher.pending)
+        return len(videos) - len(publisher.pending)
 
     def describe_stall(num_done: int) -> str | None:
         return None if num_done else describe_unavailable(publisher.deferred)
@@ -198,7 +223,7 @@ def _clear_stale_rejections(plan: IngestPlan, dataset_uri: str) -> None:
     locations that were unreadable earlier and were read in this run.
     """
     rejected = read_rejected(dataset_uri)
-    settled = {video.wanted.video_id for video in plan.to_skip if video.reason == "unchanged"}
+    settled = {video.video_id for video in plan.to_skip if video.reason == "unchanged"}
     forget_rejected(dataset_uri, [rejection.source for rejection in rejected if rejection.video_id in settled])
     read = sorted(video.source for video in plan.videos)
     still_unread = {entry.source for entry in plan.rejections}
@@ -208,8 +233,11 @@ def _clear_stale_rejections(plan: IngestPlan, dataset_uri: str) -> None:
 
 def _contains_any(place: str, sources: Sequence[str]) -> bool:
     """Return whether a location is one of the sorted sources, or a folder that contains one."""
-    found = (sources[at : at + 1] for at in (bisect_left(sources, place), bisect_left(sources, f"{place}/")))
-    return any(source == place or source.startswith(f"{place}/") for (source,) in filter(None, found))
+    for start in (place, f"{place}/"):  # other names, such as "place.mp4", are sorted between these two
+        at = bisect_left(sources, start)
+        if at < len(sources) and (sources[at] == place or sources[at].startswith(f"{place}/")):
+            return True
+    return False
 
 
 def _require_any(videos: Sequence[VideoOutcome], dataset_uri: str) -> None:

@@ -9,7 +9,7 @@ the same bytes, the same recipe                  skip      unchanged
 both, but from a source that is gone             ingest    renamed: its rows are copied under the new name
 both, but from another source that still exists  skip      copy of that source
 the same bytes, another recipe                   ingest    recipe changed: the fields that differ
-other bytes from this source                     ingest    bytes changed: see ``recordings.py``
+other bytes from this source                     ingest    bytes changed: see ``reuse.py``
 a rejection of these bytes                       skip      rejected before: reason, number of attempts
 nothing of the kind                              ingest    new
 ===============================================  ========  ==================================================
@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Literal
 
-from tasks.base.errors import Rejection, is_retried
+from tasks.base.errors import Rejection
 from tasks.base.options import IngestPolicy
 from tasks.base.text import plural
 from tasks.dataset.kept import KeptFootage
@@ -95,6 +95,11 @@ class PlannedVideo:
     def item(self) -> FootageItem:
         """The footage."""
         return self.wanted.item
+
+    @property
+    def video_id(self) -> str:
+        """SHA-256 of the footage."""
+        return self.wanted.video_id
 
     @property
     def source(self) -> str:
@@ -190,7 +195,8 @@ class _Planner:
         self._wanted_ids = {video.video_id for video in wanted}
         self._checked = {video.item.uri for video in wanted} | set(missing)
         self._by_id = {video.video_id: video for video in present}
-        self._by_source = _grouped((video.source, video) for video in present)
+        oldest_first = sorted(present, key=lambda video: video.published_ms)
+        self._latest_by_source = {video.source: video for video in oldest_first}
         self._rejected = {
             rejection.video_id: rejection
             for rejection in reversed(rejected)
@@ -225,29 +231,22 @@ class _Planner:
 
     def _plan_unknown(self, wanted: WantedVideo) -> PlannedVideo:
         """Plan a video whose bytes are not in the dataset."""
-        held = self._by_source.get(wanted.item.uri)
-        if held is None:
+        latest = self._latest_by_source.get(wanted.item.uri)
+        if latest is None:
             return self._unless_rejected(_ingest(wanted, "new", "new"))
         # Only the latest can be the same recording. A stored video whose bytes were found at another source is kept.
-        latest = max(held, key=lambda video: video.published_ms)
         replaces = [] if latest.video_id in self._wanted_ids else [latest]
         return self._unless_rejected(_ingest(wanted, "bytes_changed", "bytes changed", replaces))
 
     def _unless_rejected(self, planned: PlannedVideo) -> PlannedVideo:
-        rejection = self._rejected.get(planned.wanted.video_id)
+        rejection = self._rejected.get(planned.video_id)
         if rejection is None:
             return planned
         attempts = plural(rejection.attempts, "attempt")
-        if not tries_again(rejection, self._policy):
+        if not rejection.is_tried_again(self._policy):
             return _skip(planned.wanted, "rejected_before", f"rejected before: {rejection.reason}, {attempts}")
         explanation = f"tried again after {rejection.reason}, {attempts}"
         return _ingest(planned.wanted, "tried_again", explanation, planned.replaces)
-
-
-def tries_again(rejection: RecordedRejection, policy: IngestPolicy) -> bool:
-    """Return whether footage with this rejection is retried, automatically or on request."""
-    is_automatic = is_retried(rejection.reason, rejection.attempts, policy.max_attempts)
-    return is_automatic or rejection.is_obsolete or rejection.reason in policy.retry
 
 
 def _ingest(
@@ -260,10 +259,3 @@ def _ingest(
 
 def _skip(wanted: WantedVideo, reason: Reason, explanation: str) -> PlannedVideo:
     return PlannedVideo(wanted=wanted, action="skip", reason=reason, explanation=explanation)
-
-
-def _grouped(pairs: Iterable[tuple[str, StoredVideo]]) -> Mapping[str, list[StoredVideo]]:
-    groups: dict[str, list[StoredVideo]] = {}
-    for key, video in pairs:
-        groups.setdefault(key, []).append(video)
-    return groups

@@ -22,8 +22,7 @@ from tasks.dataset.publish import publish
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
 from tasks.dataset.snapshot import StoredVideo, WrittenShard
 from tasks.dataset.writer import require_written
-from tasks.ingest.metrics import count_video
-from tasks.ingest.outcome import OnVideo, Status, VideoOutcome, explain_rejection
+from tasks.ingest.outcome import OnVideo, Status, VideoOutcome, count_video, explain_rejection
 from tasks.ingest.plan import IngestPlan, PlannedVideo
 from tasks.ingest.recipes import recipe_for
 from tasks.ingest.worker import WorkDone, rejection_of
@@ -45,7 +44,7 @@ class Publisher:
         self._plan = plan
         self._dataset_uri = dataset_uri
         self._on_video = on_video
-        self._pending = {video.wanted.video_id: video for video in plan.to_ingest}
+        self._pending = {video.video_id: video for video in plan.to_ingest}
         self._deferred: dict[str, Rejection] = {}
         self._num_attempts: dict[str, int] = {}
         self._dropped: set[str] = set()
@@ -71,14 +70,14 @@ class Publisher:
         if (started := time.monotonic()) >= self._next_check:
             with_retries(self.skip_finished)
             self._next_check = started + max(_CHECK_SECONDS, (time.monotonic() - started) / _CHECK_TIME_FRACTION)
-        return video.wanted.video_id in self._pending
+        return video.video_id in self._pending
 
     def skip_finished(self) -> None:
         """Finish the videos that another attempt committed or rejected after the plan was made."""
         videos = self.pending
         present = {
             stored.video_id: stored
-            for stored in present_videos(self._dataset_uri, [video.wanted.video_id for video in videos])
+            for stored in present_videos(self._dataset_uri, [video.video_id for video in videos])
             if stored.recipe == recipe_for(stored.source, self._plan.recipe)
         }
         rejected = {
@@ -87,17 +86,17 @@ class Publisher:
             if rejection.recipe_hash == self._plan.recipe.hash()
         }
         for video in videos:
-            stored = present.get(video.wanted.video_id)
-            rejection = rejected.get(video.wanted.video_id)
+            stored = present.get(video.video_id)
+            rejection = rejected.get(video.video_id)
             if rejection is not None:
                 is_new = rejection.last_seen >= self._plan.made_at
-                self._num_attempts[video.wanted.video_id] = rejection.attempts - is_new
+                self._num_attempts[video.video_id] = rejection.attempts - is_new
                 if is_new and rejection.reason not in UNREAD_REASONS:
                     self._finish_rejected(video, rejection)
                     continue
             if stored is not None and stored not in video.replaces:
                 self._finish(video, _success(video), "published by an earlier attempt", num_frames=stored.num_frames)
-        self._dropped |= {video.wanted.video_id for video in videos} - self._pending.keys()
+        self._dropped |= {video.video_id for video in videos} - self._pending.keys()
 
     @cached_property
     def _history(self) -> ClipHistory:
@@ -107,18 +106,18 @@ class Publisher:
         """Return a scanned video with its excerpts, unless it is a near-duplicate, which is skipped from now on."""
         video = result.item
         excerpts = result.value.excerpts if result.status == "done" else None
-        if excerpts is None or video.wanted.video_id not in self._pending:
+        if excerpts is None or video.video_id not in self._pending:
             return None
         replaced = {stored.video_id for stored in self._related(video, result.value).replaces}
         original = with_retries(
-            lambda: self._history.original_of(excerpts.fingerprint, video.wanted.video_id, video.source, replaced)
+            lambda: self._history.original_of(excerpts.fingerprint, video.video_id, video.source, replaced)
         )
         if original is None or replaced or "near_duplicate" in self._plan.policy.retry:
             return replace(video, excerpts=excerpts)
         is_empty = excerpts.num_empty == len(excerpts.spans)
         detail = f"nothing moves, and it shows the scene of {original}" if is_empty else f"a copy of {original}"
         self._rejections.append(rejection_of(video, self._plan.recipe, FootageError("near_duplicate", detail)))
-        self._dropped.add(video.wanted.video_id)
+        self._dropped.add(video.video_id)
         self._finish(video, "skipped", f"near_duplicate: {detail}", reason="near_duplicate", num_near_duplicates=1)
         return None
 
@@ -127,7 +126,7 @@ class Publisher:
 
         A video that is temporarily unavailable stays pending.
         """
-        if result.item.wanted.video_id in self._dropped:
+        if result.item.video_id in self._dropped:
             pass  # a near-duplicate, or another ingest has committed it meanwhile
         elif result.status == "done":
             self._take_work(self._related(result.item, result.value), result.value)
@@ -203,13 +202,13 @@ class Publisher:
 
     def _reject(self, video: PlannedVideo, rejection: Rejection, seconds: float = 0.0) -> None:
         if rejection.reason == "unavailable":
-            self._deferred[video.wanted.video_id] = rejection
+            self._deferred[video.video_id] = rejection
             return
         self._rejections.append(rejection)
         self._finish_rejected(video, rejection, seconds)
 
     def _finish_rejected(self, video: PlannedVideo, rejection: Rejection, seconds: float = 0.0) -> None:
-        attempts = self._num_attempts.get(video.wanted.video_id, 0) + 1
+        attempts = self._num_attempts.get(video.video_id, 0) + 1
         explanation = explain_rejection(rejection, attempts, self._plan.policy)
         self._finish(video, "rejected", explanation, reason=rejection.reason, seconds=seconds)
 
@@ -239,7 +238,7 @@ class Publisher:
             **written,
         )
         self.outcomes.append(outcome)
-        self._pending.pop(video.wanted.video_id, None)
+        self._pending.pop(video.video_id, None)
         count_video(self._dataset_uri, outcome, len(self._pending))
         if self._on_video is not None:
             self._on_video(outcome)

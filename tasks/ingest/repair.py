@@ -17,14 +17,13 @@ from tasks.base.errors import DatasetError, FootageError, GwmError, StorageError
 from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.compute.allocation import use_threads
-from tasks.compute.cluster import resources
-from tasks.compute.pool import pool_session, run_pool
+from tasks.compute.pool import run_pool
 from tasks.compute.scheduler import PoolResult
 from tasks.dataset.catalog import clip_times, present_videos
-from tasks.dataset.damage import damaged_shards
 from tasks.dataset.delivery import Outbox
 from tasks.dataset.kept import SAME_TIME_SECONDS
 from tasks.dataset.publish import publish, remove_videos
+from tasks.dataset.rows import damaged_shards
 from tasks.dataset.snapshot import StoredClip, StoredVideo, WrittenShard
 from tasks.dataset.tables import FRAMES_TABLE
 from tasks.dataset.writer import VideoLabel, write_video
@@ -32,9 +31,8 @@ from tasks.footage.frames import DecodeOptions, Frame, iterate_frames, probe
 from tasks.footage.identity import check_source
 from tasks.footage.search import FootageItem
 from tasks.ingest.outcome import VideoOutcome
-from tasks.ingest.reuse import StaleRowsError, copied_rows
-from tasks.ingest.rows import frame_rows
-from tasks.ingest.worker import IngestJob, estimator_of, is_small_job, needs_of
+from tasks.ingest.rows import StaleRowsError, copied_rows, frame_rows
+from tasks.ingest.worker import IngestJob, estimator_of, rebuild_pool
 from tasks.storage.location import location
 from tasks.storage.retries import with_retries
 
@@ -82,21 +80,9 @@ def repair_videos(dataset_uri: str, settings: Settings, weights: str | None, *, 
     if damaged := with_retries(lambda: find_damaged(dataset_uri)):
         videos = [each.video for each in damaged]
         _logger.warning("rebuilding the damaged shards of %s", describe_all([video.clip for video in videos]))
-        if is_small_job(((video.recipe, video.num_frames * video.width * video.height) for video in videos), settings):
-            settings = settings.model_copy(update={"ingest_actors": 0})
-        with pool_session(settings):
-            share = resources(needs_of(video.recipe for video in videos), len(videos), settings)
-            job = IngestJob(
-                dataset_uri=dataset_uri,
-                recipe=videos[0].recipe,
-                weights=weights,
-                device=share.device,
-                num_threads=share.num_threads,
-                limits=settings.decode,
-            )
-            run_pool(
-                RepairWorker, (job,), damaged, resources=share, on_result=take, writes={"the dataset": dataset_uri}
-            )
+        writes = {"the dataset": dataset_uri}
+        with rebuild_pool(videos, dataset_uri, settings, weights) as (job, share):
+            run_pool(RepairWorker, (job,), damaged, resources=share, on_result=take, writes=writes)
     if lost and not prune:
         raise DatasetError(_explain_loss(lost, dataset_uri))
     if lost:
@@ -177,7 +163,7 @@ def _stored_clips(
 
 
 def stored_options(
-    video: StoredVideo, item: FootageItem, times: Iterable[tuple[float, float]], limits: DecodeLimits | None
+    video: StoredVideo, item: FootageItem, times: Iterable[tuple[float, float]], limits: DecodeLimits
 ) -> DecodeOptions:
     """Return how the ingest decoded a video whose clips span ``times``. Earlier releases left its pixels oblong."""
     options = DecodeOptions(fps=video.recipe.fps, max_side=video.recipe.max_side)

@@ -1,4 +1,4 @@
-"""Reuse stored data instead of recomputing it, because optical flow takes most of the time of an ingest.
+"""Decides which stored data an ingest can reuse, because optical flow takes most of its time.
 
 =================================  ====================================================================
 change                             work
@@ -6,44 +6,45 @@ change                             work
 the footage's name or location     the rows are copied under the new name; nothing is decoded
 ``gaps``, ``jpeg_quality``         the footage is decoded again; stored optical flow is copied
 anything else in the recipe        everything is computed again
+the footage's bytes                ``relate`` tells whether it is still the same recording
 =================================  ====================================================================
 
-This is safe because optical flow is estimated on decoded frames rather than stored JPEGs, and independently for each
-gap. Each stored shard is checked against its hash, and its frames against freshly decoded ones. On any mismatch,
-StaleRowsError is raised and everything is recomputed.
+Copying is safe because optical flow is estimated on decoded frames rather than stored JPEGs, and independently for each
+gap. ``rows.py`` checks what it copies, and on any mismatch everything is recomputed.
 """
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Iterator
+from typing import Literal
 
 import cv2
 import numpy as np
+from jaxtyping import Float
 
-from tasks.base.errors import DatasetError, StorageError, TransientStorageError
+from model.masks.shapes import Image
+from tasks.base.errors import DatasetError
+from tasks.base.limits import DecodeLimits
 from tasks.dataset.recipe import Recipe, recipe_difference
-from tasks.dataset.rows import StoredRow, read_shard_rows
-from tasks.dataset.schema import flow_column
-from tasks.dataset.snapshot import StoredClip, StoredVideo
-from tasks.dataset.writer import FrameRow
-from tasks.footage.frames import Frame
+from tasks.dataset.rows import StoredRow, read_rows
+from tasks.dataset.snapshot import StoredVideo
+from tasks.footage.frames import DecodeOptions, iterate_frames
+from tasks.footage.search import FootageItem
 from tasks.ingest.plan import PlannedVideo
 from tasks.ingest.recipes import recipe_for
-from tasks.storage.hashing import hash_file
-from tasks.storage.location import Location, location
-from tasks.storage.retries import is_transient
+from tasks.ingest.rows import stored_jpeg
+from tasks.storage.location import Location
 
 KEEPS_FLOW = frozenset({"gaps", "jpeg_quality"})
 """Fields of a recipe that do not change the optical flow of a frame pair."""
 
-_MAX_GREY_DIFFERENCE = 12  # of 255, between thumbnails of a frame and of its stored JPEG
+Relation = Literal["continued", "re-encoded", "another"]
+"""``continued`` footage decodes to exactly the stored frames, like a file that has grown."""
 
-
-class StaleRowsError(Exception):
-    """Stored rows cannot be reused: they are damaged or missing, or the footage now decodes to different frames."""
+_NUM_FRAMES = 24  # that ``relate`` compares
+_TOLERANCE_SECONDS = 0.021  # half a frame at 24 frames/s, for a copy with another frame rate
+_THUMBNAIL_SIZE = (64, 36)
+_MAX_ERROR = 0.5  # of the largest change within the stored frames
 
 
 def copied_gaps(stored: Recipe, wanted: Recipe) -> tuple[int, ...]:
@@ -61,74 +62,59 @@ def find_stored(video: PlannedVideo, recipe: Recipe) -> StoredVideo | None:
     """
     recipe = recipe_for(video.source, recipe)
     for stored in video.replaces:
-        is_whole = len(stored.clips) == stored.num_shots
-        if stored.video_id != video.wanted.video_id:
-            continue
-        if stored.recipe == recipe or copied_gaps(stored.recipe, recipe):
+        if stored.video_id == video.video_id and (stored.recipe == recipe or copied_gaps(stored.recipe, recipe)):
+            is_whole = len(stored.clips) == stored.num_shots
             return stored if is_whole or stored.recipe == recipe else None
     return None
 
 
-def copied_rows(frames: Location, clip: StoredClip) -> Iterator[FrameRow]:
-    """Yield the rows of a stored clip whose shards are in the folder ``frames``. Raises StaleRowsError."""
-    gaps = clip.recipe.gaps
-    for row in _stored_rows(frames, clip, ("time_seconds", "width", "height", "jpeg", "annotation"), gaps):
-        flows = {gap: row.pop(flow_column(gap)) for gap in gaps}
-        yield FrameRow(**row, flows=flows)
+def relate(
+    frames: Location, stored: StoredVideo, item: FootageItem, pixel_aspect: float, limits: DecodeLimits
+) -> Relation:
+    """Compare footage with a stored video whose shards are in the folder ``frames``. Raises FootageError.
 
-
-class StoredFlows:
-    """Reads the stored optical flow of a clip for the given gaps, frame by frame."""
-
-    def __init__(self, frames: Location, clip: StoredClip, gaps: Sequence[int]) -> None:
-        self.gaps = tuple(gaps)
-        self._rows = _stored_rows(frames, clip, ("time_seconds", "width", "height", "jpeg"), self.gaps)
-
-    def of(self, frame: Frame) -> dict[int, bytes | None]:
-        """Return the encoded optical flow of the next frame. Raises StaleRowsError if the stored frame differs."""
-        row = next(self._rows, None)
-        height, width = frame.image.shape[:2]
-        if row is None or (row["time_seconds"], row["width"], row["height"]) != (frame.time_seconds, width, height):
-            raise StaleRowsError(f"frame {frame.index} differs in time or size from the stored one")
-        # Earlier releases ignored transparency, so they stored the optical flow of other pixels.
-        stored = cv2.imdecode(np.frombuffer(row["jpeg"], np.uint8), cv2.IMREAD_REDUCED_COLOR_8)
-        if stored is None:
-            raise StaleRowsError(f"the stored JPEG of frame {frame.index} cannot be decoded")
-        now = cv2.resize(frame.image, stored.shape[1::-1], interpolation=cv2.INTER_AREA)
-        if np.abs(stored.mean(-1) - now.mean(-1)).mean() > _MAX_GREY_DIFFERENCE:
-            raise StaleRowsError(f"frame {frame.index} decodes to other pixels than when it was stored")
-        return {gap: row[flow_column(gap)] for gap in self.gaps}
-
-    def require_end(self) -> None:
-        """Raise StaleRowsError if any stored frames remain unread."""
-        if next(self._rows, None) is not None:
-            raise StaleRowsError("the footage has fewer frames than when it was stored")
-
-
-def _stored_rows(
-    frames: Location, clip: StoredClip, columns: Sequence[str], gaps: Sequence[int]
-) -> Iterator[StoredRow]:
+    A path is no identity: a formatted card reuses its names, and a fixed camera shows the same scene every day. So
+    stored frames are compared with the footage at the same times. In doubt it is another recording, and both are kept.
+    """
     try:
-        for shard in clip.shards:
-            with _verified_local_copy(frames / shard.path) as file:
-                yield from read_shard_rows(file, [*columns, *map(flow_column, gaps)])
-    except (DatasetError, StorageError, OSError) as error:
-        if is_transient(error):
-            raise TransientStorageError(str(error)) from error
-        raise StaleRowsError(f"the stored rows of {clip.clip} cannot be read: {error}") from error
+        rows = list(_spread_rows(frames, stored))
+    except DatasetError:  # damaged rows are worth less than any new ones
+        return "re-encoded"
+    times = np.array([row["time_seconds"] for row in rows])
+    spans = tuple((seconds - _TOLERANCE_SECONDS, seconds + _TOLERANCE_SECONDS) for seconds in times.tolist())
+    recipe = stored.recipe
+    options = DecodeOptions(fps=recipe.fps, max_side=recipe.max_side, spans=spans, pixel_aspect=pixel_aspect)
+    offsets = np.full(len(rows), _TOLERANCE_SECONDS)
+    nearest = dict[int, bytes]()
+    for frame in iterate_frames(item, options, limits):
+        for number in np.flatnonzero(np.abs(times - frame.time_seconds) < offsets).tolist():
+            offsets[number] = abs(times[number] - frame.time_seconds)
+            nearest[number] = stored_jpeg(frame, recipe)
+    if len(nearest) < len(rows):
+        return "another"
+    before = [row["jpeg"] for row in rows]
+    now = [nearest[number] for number in range(len(rows))]
+    if now == before:
+        return "continued"
+    old, new = (np.array([_thumbnail(jpeg) for jpeg in each], np.float32) for each in (before, now))
+    return "re-encoded" if _largest_change(old - new) < _MAX_ERROR * _largest_change(old) else "another"
 
 
-@contextmanager
-def _verified_local_copy(shard: Location) -> Iterator[Location]:
-    """Yield the shard's file, or a local copy of a remote shard, after checking its SHA-256 against its name."""
-    with tempfile.TemporaryDirectory(prefix="gwm-copy-") as folder:
-        file = shard
-        if not shard.is_local:
-            filesystem, path = shard.fsspec()
-            filesystem.get_file(path, str(Path(folder) / shard.name))
-            file = location(Path(folder) / shard.name)
-        with file.local_path.open("rb") as stream:
-            sha256 = hash_file(stream)
-        if not shard.name.endswith(f"-{sha256[:24]}.parquet"):
-            raise StaleRowsError(f"{shard.uri} is damaged: its SHA-256 is {sha256}, which does not match its name")
-        yield file
+def _spread_rows(frames: Location, stored: StoredVideo) -> Iterator[StoredRow]:
+    """Yield evenly spaced rows. They leave out the end, which may have been half written."""
+    positions = np.unique(np.arange(_NUM_FRAMES) * max(1, stored.num_frames - 4) // _NUM_FRAMES)
+    for clip in stored.clips:
+        if inside := [position for position in positions.tolist() if 0 <= position < clip.num_frames]:
+            yield from read_rows(frames, clip, ["time_seconds", "jpeg"], frames=inside)
+        positions -= clip.num_frames
+
+
+def _thumbnail(jpeg: bytes) -> Image:
+    image = cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR)
+    assert image is not None  # the shard's checksums are right
+    return np.asarray(cv2.resize(image, _THUMBNAIL_SIZE, interpolation=cv2.INTER_AREA), np.uint8)
+
+
+def _largest_change(images: Float[np.ndarray, "t h w 3"]) -> float:
+    """Return the largest deviation from the median image, which has the scene and the constant errors of a copy."""
+    return float(np.abs(images - np.median(images, axis=0)).max())

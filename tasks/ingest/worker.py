@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -37,12 +37,10 @@ from tasks.footage.identity import require_unchanged, stamp_of
 from tasks.footage.search import FootageKind
 from tasks.footage.shots import split_into_shots
 from tasks.ingest.excerpts import Excerpts, excerpt_budget, find_excerpts, is_short, stored_rate
-from tasks.ingest.flow_memory import reserved_bytes
 from tasks.ingest.plan import IngestPlan, PlannedVideo
 from tasks.ingest.recipes import recipe_for
-from tasks.ingest.recordings import Relation, relate
-from tasks.ingest.reuse import StaleRowsError, StoredFlows, copied_gaps, copied_rows, find_stored
-from tasks.ingest.rows import frame_rows
+from tasks.ingest.reuse import Relation, copied_gaps, find_stored, relate
+from tasks.ingest.rows import StaleRowsError, StoredFlows, copied_rows, frame_rows, reserved_bytes
 from tasks.storage.location import location
 from tasks.storage.retries import is_transient
 from tasks.weights.optical_flow import build_estimator, uses_device
@@ -90,15 +88,31 @@ def ingest_pool(
         if settings.ingest_actors != 0:
             needs = replace(needs, memory=needs.memory + reserved_bytes(videos, settings.decode))
         share = resources(needs, num_videos, settings)
-        job = IngestJob(
-            dataset_uri=dataset_uri,
-            recipe=plan.recipe,
-            weights=weights,
-            device=share.device,
-            num_threads=share.num_threads,
-            limits=settings.decode,
-        )
+        job = _job(dataset_uri, plan.recipe, weights, share, settings)
         yield job, replace(share, purpose=f"the ingest into {location(dataset_uri).uri}")
+
+
+@contextmanager
+def rebuild_pool(
+    videos: Sequence[StoredVideo], dataset_uri: str, settings: Settings, weights: str | None
+) -> Iterator[tuple[IngestJob, PoolResources]]:
+    """Like ``ingest_pool``, for decoding stored videos again. Its workers use the recipe of each video."""
+    if is_small_job(((video.recipe, video.num_frames * video.width * video.height) for video in videos), settings):
+        settings = settings.model_copy(update={"ingest_actors": 0})
+    with pool_session(settings):
+        share = resources(needs_of(video.recipe for video in videos), len(videos), settings)
+        yield _job(dataset_uri, videos[0].recipe, weights, share, settings), share
+
+
+def _job(dataset_uri: str, recipe: Recipe, weights: str | None, share: PoolResources, settings: Settings) -> IngestJob:
+    return IngestJob(
+        dataset_uri=dataset_uri,
+        recipe=recipe,
+        weights=weights,
+        device=share.device,
+        num_threads=share.num_threads,
+        limits=settings.decode,
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -110,9 +124,9 @@ class WorkDone:
     of changed bytes to the video that their source had.
     """
 
-    shards: tuple[WrittenShard, ...]
-    rejection: Rejection | None
-    seconds: float
+    shards: tuple[WrittenShard, ...] = ()
+    rejection: Rejection | None = None
+    seconds: float = 0.0
     clips: tuple[ClipFacts, ...] = ()
     num_clamped: int = 0
     notice: str | None = None
@@ -161,8 +175,7 @@ class IngestWorker:
         try:
             work = self._write_with_reuse(video)
         except FootageError as error:
-            rejection = rejection_of(video, self._job.recipe, _root_cause(video, error))
-            work = WorkDone(shards=(), rejection=rejection, seconds=0)
+            work = WorkDone(rejection=rejection_of(video, self._job.recipe, _root_cause(video, error)))
         except StorageError as error:
             if not is_transient(error):
                 raise
@@ -173,7 +186,7 @@ class IngestWorker:
         """Write a video, with the stored data of the same bytes or of the start of the same recording."""
         stored = find_stored(video, self._job.recipe)
         relation = None
-        if earlier := next((each for each in video.replaces if each.video_id != video.wanted.video_id), None):
+        if earlier := next((each for each in video.replaces if each.video_id != video.video_id), None):
             relation = relate(self._frames, earlier, video.item, self._stretch(video), self._job.limits)
             if relation == "continued" and video.kept_before and video.excerpts:
                 stored = earlier
@@ -191,7 +204,7 @@ class IngestWorker:
     def _write(self, video: PlannedVideo, stored: StoredVideo | None) -> WorkDone:
         """Write each shot as a separate clip. The minimum length applies to the whole video, not to a shot."""
         if excerpts := self.scan(video, stored):
-            return WorkDone(shards=(), rejection=None, seconds=0, excerpts=excerpts)
+            return WorkDone(excerpts=excerpts)
         shards: list[WrittenShard] = []
         observers: list[ClipObserver] = []
         with Outbox() as outbox:
@@ -200,14 +213,12 @@ class IngestWorker:
                 observers += [observer] if observer else []
             require_length(sum(shard.num_rows for shard in shards))
             if observers:  # otherwise all rows were copied and the footage was not read
-                _require_unchanged(video)
+                require_unchanged(video.item, video.video_id, video.wanted.stamp)
             notice = self._notice(video) if observers else None
             outbox.flush()
         return WorkDone(
             shards=tuple(shards),
             clips=tuple(_with_recording(observer.facts(), video.excerpts) for observer in observers),
-            rejection=None,
-            seconds=0,
             num_clamped=sum(observer.num_clamped for observer in observers),
             notice=notice,
         )
@@ -240,14 +251,15 @@ class IngestWorker:
         Data of ``stored`` is reused where possible; this may raise StaleRowsError at any time.
         """
         recipe = recipe_for(video.source, self._job.recipe)
-        if stored is not None and (stored.video_id, stored.recipe) == (video.wanted.video_id, recipe):
+        label = VideoLabel(video_id=video.video_id, recipe=recipe, clip=video.clip, source=video.source)
+        if stored is not None and (stored.video_id, stored.recipe) == (video.video_id, recipe):
             for clip in stored.clips:
-                yield label_of(video, recipe, clip.shot), copied_rows(self._frames, clip), None
+                yield replace(label, shot=clip.shot), copied_rows(self._frames, clip), None
             return
         stored_shots = {clip.shot: clip for clip in stored.clips} if stored else {}
         num_frames = 0
         for shot, frames in enumerate(self._shots(video)):
-            observer = ClipObserver(label_of(video, recipe, shot), first_frame=num_frames)
+            observer = ClipObserver(replace(label, shot=shot), first_frame=num_frames)
             before = stored_shots.get(shot)
             flows = StoredFlows(self._frames, before, copied_gaps(before.recipe, recipe)) if before else None
             yield observer.label, frame_rows(self._estimator, frames, recipe, stored=flows, observer=observer), observer
@@ -287,11 +299,6 @@ def estimator_of(job: IngestJob) -> OpticalFlowEstimator | None:
     return estimator
 
 
-def label_of(video: PlannedVideo, recipe: Recipe, shot: int = 0) -> VideoLabel:
-    """Return the values that all rows of one shot share."""
-    return VideoLabel(video_id=video.wanted.video_id, recipe=recipe, clip=video.clip, source=video.source, shot=shot)
-
-
 def rejection_of(video: PlannedVideo, recipe: Recipe, error: FootageError) -> Rejection:
     """Return the rejection of a video that could not be ingested."""
     return Rejection(
@@ -299,7 +306,7 @@ def rejection_of(video: PlannedVideo, recipe: Recipe, error: FootageError) -> Re
         stage="ingest",
         reason=error.reason,
         detail=error.detail,
-        video_id=video.wanted.video_id,
+        video_id=video.video_id,
         recipe_hash=recipe.hash(),
     )
 
@@ -309,16 +316,12 @@ def splits_shots(detection: ShotDetection, kind: FootageKind) -> bool:
     return detection == "on" or (detection == "auto" and kind == "video")
 
 
-def _require_unchanged(video: PlannedVideo) -> None:
-    require_unchanged(video.wanted.item, video.wanted.video_id, video.wanted.stamp)
-
-
 def _root_cause(video: PlannedVideo, error: FootageError) -> FootageError:
     """Return the error to record: a file that is still being written looks corrupt, but should count as changed."""
-    if stamp_of(video.wanted.item, fresh=True) in (None, video.wanted.stamp):
+    if stamp_of(video.item, fresh=True) in (None, video.wanted.stamp):
         return error  # unchanged, or no stamp, in which case checking would mean hashing the whole file again
     try:
-        _require_unchanged(video)
+        require_unchanged(video.item, video.video_id, video.wanted.stamp)
     except FootageError as change:
         return change if change.reason == "changed" else error
     return error

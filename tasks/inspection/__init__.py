@@ -1,1 +1,1 @@
-"""Read a dataset: verify, describe, preview and export it; and trace masks back to footage."""
+"""Read a dataset: verify, preview and export it; and trace masks back to footage."""

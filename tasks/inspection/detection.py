@@ -1,18 +1,17 @@
 """Writes frames and their stored masks as a detection dataset with one class. SPLIT is train, valid or test::
 
-yolo    data.yaml  SPLIT/images/NAME.jpg  SPLIT/labels/NAME.txt
-coco    SPLIT/_annotations.coco.json  SPLIT/NAME.jpg
-both    README.txt  contact_sheet.jpg
+    yolo    data.yaml  SPLIT/images/NAME.jpg  SPLIT/labels/NAME.txt
+    coco    SPLIT/_annotations.coco.json  SPLIT/NAME.jpg
+    both    README.txt  contact_sheet.jpg
+
+``detection_frames.py`` chooses the frames.
 """
 
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import partial, reduce
-from itertools import groupby
 from typing import Any, NamedTuple
 
 import cv2
@@ -21,32 +20,27 @@ from numpy.typing import NDArray
 
 from model.masks.regions import Region, components, regions_in
 from model.masks.shapes import Ids, Image
-from tasks.base.errors import DatasetError, InputError
-from tasks.base.text import plural
-from tasks.dataset.clips import read_clips
-from tasks.dataset.masks import read_masks, read_objects
+from tasks.dataset.masks import read_objects
 from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot
-from tasks.inspection.detection_frames import (
-    SPLITS,
-    Splits,
-    TimedFrame,
-    scan_clip,
-    split_frames,
-    with_stored_times,
-    within_budget,
-)
+from tasks.inspection.detection_frames import SPLITS, Selection, TimedFrame
 from tasks.inspection.visit import Progress, visit
 from tasks.storage.location import Location
 from tasks.visualisation.pictures import contact_sheet, jpeg_bytes, object_colour
 
-# Boxes and polygons of the objects in an id map. Coordinates are pixel corners, as in COCO.
+DETECTION_FORMATS = ("yolo", "coco")
 
 Polygon = NDArray[np.int32]
-"""Columns and rows, [n, 2]."""
+"""Columns and rows, [n, 2]. Coordinates are pixel corners, as in COCO."""
 
 _MIN_PART = 0.05  # of the area of an object's largest component; a distant speck would stretch the box
 _TOLERANCE_PX = 0.75  # removes the staircase of a diagonal edge
+_DATA_YAML = "train: train/images\nval: valid/images\ntest: test/images\nnc: 1\nnames: [object]\n"
+_SHEET_ROWS = {"train": 4, "valid": 1, "test": 1}
+_SHEET_COLUMNS = 5
+_TILE_WIDTH = 384
+_TILE_HEIGHT = 240
+_CAPTION_HEIGHT = 18
 
 
 class Outline(NamedTuple):
@@ -88,73 +82,7 @@ def _bridge(first: Polygon, second: Polygon) -> Polygon:
     return np.concatenate([first[: here + 1], second[there:], second[: there + 1], first[here:]])
 
 
-# Writes frames and their stored masks as a detection dataset with one class. SPLIT is train, valid or test::
-
-DETECTION_FORMATS = ("yolo", "coco")
-DEFAULT_MAX_FRAMES = 2000
-
-_CANDIDATES_PER_FRAME = 50  # bounds the masks that are read from a large dataset
-_DATA_YAML = "train: train/images\nval: valid/images\ntest: test/images\nnc: 1\nnames: [object]\n"
-_SHEET_ROWS, _SHEET_COLUMNS = {"train": 4, "valid": 1, "test": 1}, 5
-_TILE_WIDTH = 384
-_TILE_HEIGHT = 240
-_CAPTION_HEIGHT = 18
-
 _Labelled = tuple[TimedFrame, list[Outline]]
-
-
-@dataclass(frozen=True, kw_only=True)
-class Selection:
-    """The frames to export. ``notice`` says where their labels come from, and ``report`` how they were chosen."""
-
-    splits: Splits
-    notice: str
-    report: str
-
-    @property
-    def parts(self) -> list[tuple[str, list[TimedFrame]]]:
-        """The frames of each clip in each split."""
-        return [
-            (split, list(part))
-            for split, frames in self.splits.items()
-            for _, part in groupby(frames, lambda frame: frame.clip.key)
-        ]
-
-
-def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: Progress) -> Selection:
-    """Choose and split the frames of a snapshot with masks. Raises DatasetError if a split would be empty."""
-    if max_frames < len(SPLITS):
-        raise InputError(f"max_frames={max_frames}: expected at least 3, one each for train, valid and test")
-    if not (clips := [clip for clip in snapshot.clips if clip.key in snapshot.masks]):
-        raise DatasetError(f"{snapshot.pin} has no masks to make labels of: run gwm segment-dataset first")
-    stride = sum(clip.num_frames for clip in clips) // (_CANDIDATES_PER_FRAME * max(max_frames, DEFAULT_MAX_FRAMES))
-    scans = list(visit(partial(scan_clip, snapshot, stride), clips, on_progress, lambda clip: clip.clip))
-    chosen = groupby(within_budget([kept for kept, _ in scans], max_frames), lambda frame: frame.clip.key)
-    frames = [frame for _, part in chosen for frame in with_stored_times(snapshot, list(part))]
-    counts = sum((left_out for _, left_out in scans), Counter(usable=sum(len(kept) for kept, _ in scans)))
-    examined = f"Of {plural(counts.total(), 'examined frame')}: " + ", ".join(
-        f"{counts[kind]} {kind}" for kind in dict.fromkeys(("usable", "empty", "doubtful", "repetitive", *counts))
-    )
-    if unsegmented := len(snapshot.clips) - len(clips):
-        examined += f"; skipped {plural(unsegmented, 'clip')} without masks"
-    copies = read_clips(snapshot.uri, ["video_id", "like_video_id"]).drop_null().to_pylist()
-    split_by, splits = split_frames(frames, [(row["video_id"], row["like_video_id"]) for row in copies])
-    if not all(splits.values()):
-        advice = "Raise --max-frames" if len(frames) < counts["usable"] else "Ingest and segment more footage"
-        raise DatasetError(
-            f"{snapshot.pin} gives {plural(len(frames), 'frame')}, too few to split into train, valid and test. "
-            f"{examined}. {advice}; gwm preview shows the masks"
-        )
-    used = {snapshot.masks[frame.clip.key].shards[0].path for frame in frames}
-    methods = ", ".join(sorted({str(masks.method) for masks in read_masks(snapshot.uri) if masks.paths & used}))
-    sizes = ", ".join(f"{len(part)} {split}" for split, part in splits.items())
-    if num_unused := counts["usable"] - sum(map(len, splits.values())):
-        examined += f". Of the usable frames, {num_unused} exceed --max-frames or are too close to another split"
-    return Selection(
-        splits=splits,
-        notice=f"Model-labelled by gwm ({methods}), not checked by a person. Stationary objects may have no label.",
-        report=f"Split by {split_by}: {sizes}. {examined}.",
-    )
 
 
 def write_detection(

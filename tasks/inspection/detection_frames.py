@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
+from itertools import groupby
 from math import ceil
 
 import numpy as np
@@ -16,13 +18,19 @@ from scipy.cluster.hierarchy import DisjointSet
 
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import iou
-from tasks.dataset.masks import read_objects
+from tasks.base.errors import DatasetError, InputError
+from tasks.base.text import plural
+from tasks.dataset.clips import read_clips
+from tasks.dataset.masks import read_masks, read_objects
 from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
+from tasks.inspection.visit import Progress, visit
 from tasks.segmentation.measures import Seen, measure, small
 
 SPLITS = ("train", "valid", "test")
+DEFAULT_MAX_FRAMES = 2000
 
+_CANDIDATES_PER_FRAME = 50  # bounds the masks that are read from a large dataset
 _STEP_SECONDS = 0.2  # between candidates, and from a candidate to the two frames that confirm its objects
 _MAX_AREA_RATIO = 1.5  # of an object over one step; a merge of two similar objects doubles the area
 _MAX_UNSTEADINESS = 1.25  # between the area ratios of two steps, for an object that approaches or recedes
@@ -49,6 +57,60 @@ class TimedFrame:
 
 
 Splits = dict[str, list[TimedFrame]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Selection:
+    """The frames to export. ``notice`` says where their labels come from, and ``report`` how they were chosen."""
+
+    splits: Splits
+    notice: str
+    report: str
+
+    @property
+    def parts(self) -> list[tuple[str, list[TimedFrame]]]:
+        """The frames of each clip in each split."""
+        return [
+            (split, list(part))
+            for split, frames in self.splits.items()
+            for _, part in groupby(frames, lambda frame: frame.clip.key)
+        ]
+
+
+def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: Progress) -> Selection:
+    """Choose and split the frames of a snapshot with masks. Raises DatasetError if a split would be empty."""
+    if max_frames < len(SPLITS):
+        raise InputError(f"max_frames={max_frames}: expected at least 3, one each for train, valid and test")
+    if not (clips := [clip for clip in snapshot.clips if clip.key in snapshot.masks]):
+        raise DatasetError(f"{snapshot.pin} has no masks to make labels of: run gwm segment-dataset first")
+    stride = sum(clip.num_frames for clip in clips) // (_CANDIDATES_PER_FRAME * max(max_frames, DEFAULT_MAX_FRAMES))
+    scans = list(visit(partial(scan_clip, snapshot, stride), clips, on_progress, lambda clip: clip.clip))
+    chosen = groupby(within_budget([kept for kept, _ in scans], max_frames), lambda frame: frame.clip.key)
+    frames = [frame for _, part in chosen for frame in with_stored_times(snapshot, list(part))]
+    counts = sum((left_out for _, left_out in scans), Counter(usable=sum(len(kept) for kept, _ in scans)))
+    examined = f"Of {plural(counts.total(), 'examined frame')}: " + ", ".join(
+        f"{counts[kind]} {kind}" for kind in dict.fromkeys(("usable", "empty", "doubtful", "repetitive", *counts))
+    )
+    if unsegmented := len(snapshot.clips) - len(clips):
+        examined += f"; skipped {plural(unsegmented, 'clip')} without masks"
+    copies = read_clips(snapshot.uri, ["video_id", "like_video_id"]).drop_null().to_pylist()
+    split_by, splits = split_frames(frames, [(row["video_id"], row["like_video_id"]) for row in copies])
+    if not all(splits.values()):
+        advice = "Raise --max-frames" if len(frames) < counts["usable"] else "Ingest and segment more footage"
+        raise DatasetError(
+            f"{snapshot.pin} gives {plural(len(frames), 'frame')}, too few to split into train, valid and test. "
+            f"{examined}. {advice}; gwm preview shows the masks"
+        )
+    used = {snapshot.masks[frame.clip.key].shards[0].path for frame in frames}
+    methods = ", ".join(sorted({str(masks.method) for masks in read_masks(snapshot.uri) if masks.paths & used}))
+    sizes = ", ".join(f"{len(part)} {split}" for split, part in splits.items())
+    if num_unused := counts["usable"] - sum(map(len, splits.values())):
+        examined += f". Of the usable frames, {num_unused} exceed --max-frames or are too close to another split"
+    return Selection(
+        splits=splits,
+        notice=f"Model-labelled by gwm ({methods}), not checked by a person. Stationary objects may have no label.",
+        report=f"Split by {split_by}: {sizes}. {examined}.",
+    )
 
 
 def scan_clip(snapshot: DatasetSnapshot, min_stride: int, clip: StoredClip) -> tuple[list[TimedFrame], Counter[str]]:

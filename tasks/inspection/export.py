@@ -42,7 +42,8 @@ from tasks.dataset.masks import read_objects, with_masks
 from tasks.dataset.rows import StoredRow, read_shard_rows
 from tasks.dataset.schema import flow_column
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip, StoredShard
-from tasks.inspection.detection import DEFAULT_MAX_FRAMES, DETECTION_FORMATS, select_frames, write_detection
+from tasks.inspection.detection import DETECTION_FORMATS, write_detection
+from tasks.inspection.detection_frames import DEFAULT_MAX_FRAMES, select_frames
 from tasks.inspection.visit import Progress, no_progress, visit
 from tasks.storage.hashing import hash_bytes
 from tasks.storage.location import Location, prove_writable
@@ -113,39 +114,30 @@ def _export_clips(
     snapshot: DatasetSnapshot,
     target: Location,
     output: str,
-    taken: tuple[int, ...],
+    gaps: tuple[int, ...],
     max_tar_bytes: int,
     on_progress: Progress,
 ) -> ExportSummary:
     if output == "webdataset":
-        parts = tar_parts(snapshot.clips, taken, max_tar_bytes)
+        parts = tar_parts(snapshot.clips, gaps, max_tar_bytes)
         write = _write_tar
     else:
         whole = [(clip.clip, tuple((clip, shard) for shard in clip.shards)) for clip in snapshot.clips]
         parts = tuple(ExportPart(name=name, shards=shards) for name, shards in whole)
         write = _write_clip
     clips = [[clip.clip, *clip.key, clip.num_frames] for clip in snapshot.clips]
-    plan = {
-        "format": output,
-        "dataset": hide_path(snapshot.uri),
-        "version": snapshot.version,
-        "gaps": list(taken),
-        "clips_sha256": hash_bytes(json.dumps(clips).encode()),
-        "masks": _hash_masks(snapshot),
+    plan = _identity(snapshot, output) | {
+        "gaps": list(gaps),
+        "clips_sha256": _hash_json(clips),
         "num_clips": len(clips),
         "num_frames": snapshot.num_frames,
         "num_parts": len(parts),
     }
-    prove_writable(target)
     _store_or_check_plan(target, plan)
-    written = list(visit(partial(write, snapshot, target, taken), parts, on_progress, lambda part: part.name))
+    num_written = sum(visit(partial(write, snapshot, target, gaps), parts, on_progress, lambda part: part.name))
     (target / MANIFEST_FILE).write_bytes(json.dumps(plan, indent=1).encode())
     return ExportSummary(
-        uri=target.uri,
-        output=output,
-        num_parts=len(parts),
-        num_written=sum(written),
-        num_frames=snapshot.num_frames,
+        uri=target.uri, output=output, num_parts=len(parts), num_written=num_written, num_frames=snapshot.num_frames
     )
 
 
@@ -154,15 +146,7 @@ def _export_detection(
 ) -> ExportSummary:
     selection = select_frames(snapshot, DEFAULT_MAX_FRAMES if max_frames is None else max_frames, on_progress)
     names = [f"{split}/{frame.name}" for split, frames in selection.splits.items() for frame in frames]
-    plan = {
-        "format": output,
-        "dataset": hide_path(snapshot.uri),
-        "version": snapshot.version,
-        "masks": _hash_masks(snapshot),
-        "selection": hash_bytes(json.dumps(names).encode()),
-        "num_frames": len(names),
-    }
-    prove_writable(target)
+    plan = _identity(snapshot, output) | {"selection": _hash_json(names), "num_frames": len(names)}
     _store_or_check_plan(target, plan)
     num_written = write_detection(snapshot, selection, target, output, on_progress)
     (target / MANIFEST_FILE).write_bytes(json.dumps({**plan, "labels": selection.notice}, indent=1).encode())
@@ -206,6 +190,7 @@ def _checked_gaps(snapshot: DatasetSnapshot, gaps: Sequence[int] | None) -> tupl
 
 def _store_or_check_plan(target: Location, plan: dict[str, Any]) -> None:
     """Write the plan into an empty folder, or check that the stored one is equal; raises StorageError otherwise."""
+    prove_writable(target)
     file = target / PLAN_FILE
     if not file.exists():
         if target.list() or target.list_folders():
@@ -223,10 +208,15 @@ def _store_or_check_plan(target: Location, plan: dict[str, Any]) -> None:
         )
 
 
-def _hash_masks(snapshot: DatasetSnapshot) -> str | None:
-    """Return a hash of the masks' shards, since a later run may replace them; None without masks."""
+def _identity(snapshot: DatasetSnapshot, output: str) -> dict[str, Any]:
+    """Return what the plans of all formats hold. The masks' shards are hashed, since a later run may replace them."""
     paths = sorted(shard.path for clip in snapshot.masks.values() for shard in clip.shards)
-    return hash_bytes(json.dumps(paths).encode()) if paths else None
+    masks = _hash_json(paths) if paths else None
+    return {"format": output, "dataset": hide_path(snapshot.uri), "version": snapshot.version, "masks": masks}
+
+
+def _hash_json(value: object) -> str:
+    return hash_bytes(json.dumps(value).encode())
 
 
 def _rows(snapshot: DatasetSnapshot, part: ExportPart, gaps: Sequence[int]) -> Iterator[tuple[StoredClip, StoredRow]]:

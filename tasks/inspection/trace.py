@@ -240,25 +240,16 @@ def _run_link(provenance: Provenance, settings: Settings) -> LineageStep:
 def _dataset_links(provenance: Provenance) -> tuple[list[LineageStep], tuple[TrainedClip, ...]]:
     """The dataset versions that a model was trained on, and their clips."""
     if provenance.dataset_uri is None or provenance.dataset_version is None:
-        return [
-            LineageStep(kind="dataset", name="unknown", problem="the model does not say what it was trained on")
-        ], ()
+        problem = "the model does not say what it was trained on"
+        return [LineageStep(kind="dataset", name="unknown", problem=problem)], ()
     first = DatasetPin(uri=provenance.dataset_uri, version=provenance.dataset_version)
     links: list[LineageStep] = []
     clips: list[TrainedClip] = []
     for pin in (first, *provenance.joint_datasets):
-        if is_hidden(pin.uri):
-            links.append(LineageStep(kind="dataset", name=str(pin), problem=_UNKNOWN_FOLDER))
-            continue
         try:
-            snapshot = open_dataset(pin.uri, pin.version)
+            snapshot = _open_trained_on(pin, provenance.created)
         except GwmError as error:
             links.append(LineageStep(kind="dataset", name=str(pin), problem=str(error)))
-            continue
-        if provenance.created and datetime.fromisoformat(provenance.created) < snapshot.created.replace(microsecond=0):
-            links.append(
-                LineageStep(kind="dataset", name=str(pin), problem="the dataset there was built after this model")
-            )
             continue
         links.append(LineageStep(kind="dataset", name=str(pin), facts=_totals(snapshot)))
         clips += [
@@ -273,6 +264,16 @@ def _dataset_links(provenance: Provenance) -> tuple[list[LineageStep], tuple[Tra
             for clip in snapshot.clips
         ]
     return links, tuple(clips)
+
+
+def _open_trained_on(pin: DatasetPin, created: str | None) -> DatasetSnapshot:
+    """Open the dataset of a model that was ``created`` at this time; raises a GwmError that says why it is missing."""
+    if is_hidden(pin.uri):
+        raise DatasetError(_UNKNOWN_FOLDER)
+    snapshot = open_dataset(pin.uri, pin.version)
+    if created and datetime.fromisoformat(created) < snapshot.created.replace(microsecond=0):
+        raise DatasetError("the dataset there was built after this model")
+    return snapshot
 
 
 def _totals(snapshot: DatasetSnapshot) -> dict[str, Any]:

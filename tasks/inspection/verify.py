@@ -1,9 +1,13 @@
 """Check a dataset: every shard against the log, and a sample of videos against their footage.
 
-::
+All shards of frames and masks must exist, match the hash in their names, and hold the rows in the log. The writer
+validated every shard before publishing it, so the hash proves the content, and only the key columns are read.
 
-    all shards        of frames and masks exist, match the hash in their names, and hold the rows in the log
-    sampled videos    decoded again by their recipe; frames, masks and optical flow are compared
+The sampled videos are decoded again by their recipe, and compared with the stored rows:
+
+- The number of frames, their sizes, their timestamps and every pixel of their annotations must be equal.
+- Images may differ by MAX_MEAN_DIFFERENCE, since other builds of FFmpeg and libjpeg round colours differently.
+- Optical flow may differ by MAX_FLOW_DIFFERENCE_PX in every component of every pixel.
 
 The sample depends only on the seed and the identity of the videos: every machine takes the same one, and a larger
 sample contains the smaller one.
@@ -15,24 +19,72 @@ import hashlib
 import math
 import re
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cache, partial
+from itertools import islice, zip_longest
+from typing import Literal
 
-from tasks.base.errors import GwmError, InputError
+import cv2
+import numpy as np
+
+from tasks.base.errors import DatasetError, FootageError, GwmError, InputError, StorageError
 from tasks.base.settings import Settings
-from tasks.compute.cluster import resources
-from tasks.compute.pool import pool_session, run_pool
+from tasks.base.text import plural
+from tasks.compute.allocation import use_threads
+from tasks.compute.pool import run_pool
 from tasks.compute.scheduler import PoolResult
 from tasks.dataset.clips import read_clips
+from tasks.dataset.flow_codec import decode_flow
+from tasks.dataset.kept import SAME_TIME_SECONDS
 from tasks.dataset.masks import read_masks
-from tasks.dataset.snapshot import DatasetSnapshot, StoredVideo
-from tasks.ingest.worker import is_small_job, needs_of
-from tasks.inspection.rebuild import RebuildJob, RebuildWorker, VideoCheck, VideoToRebuild
-from tasks.inspection.shards import Problem, check_shards
+from tasks.dataset.rows import StoredRow, read_rows, read_shard_rows, report_damage, time_range
+from tasks.dataset.schema import STEPS_PER_PIXEL, flow_column
+from tasks.dataset.snapshot import DatasetSnapshot, StoredFootage, StoredShard, StoredVideo, matches_name
+from tasks.dataset.tables import FRAMES_TABLE
+from tasks.dataset.writer import FrameRow
+from tasks.footage.frames import iterate_frames
+from tasks.footage.identity import check_source
+from tasks.footage.search import FootageItem
+from tasks.ingest.repair import from_time, stored_options
+from tasks.ingest.rows import frame_rows
+from tasks.ingest.worker import IngestJob, estimator_of, rebuild_pool
 from tasks.inspection.visit import Progress, no_progress, visit
+from tasks.storage.hashing import read_digest
+from tasks.storage.location import Location, location
 
+MAX_FLOW_DIFFERENCE_PX = 1 / STEPS_PER_PIXEL
+"""One quantisation step of stored flow: nearly equal values may be rounded to neighbouring steps."""
+
+MAX_MEAN_DIFFERENCE = 1.0
+"""Tolerated mean absolute difference of two images, in grey levels of 255."""
+
+_COLUMNS = ("time_seconds", "width", "height", "jpeg", "annotation")
 _SAMPLE = re.compile(r"(?P<number>\d+(?:\.\d+)?)\s*(?P<percent>%?)")
+
+ProblemKind = Literal[
+    "shard_missing",  # the log names a file that does not exist
+    "shard_bytes",  # its bytes do not hash to its name
+    "shard_unreadable",  # it is not Parquet, or can not be read
+    "shard_rows",  # it holds other rows than the log says
+    "source_gone",  # the footage is no longer there, so nothing can be compared
+    "source_changed",  # the file at that URI has different content now
+    "source_rejected",  # the same file can not be decoded any more
+    "frames",  # decoding gives another number of frames, other times or sizes
+    "pictures",
+    "annotations",
+    "flow",  # optical flow differs by more than the tolerance
+]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Problem:
+    """A failed check. ``place`` is the URI of the shard or of the footage."""
+
+    kind: ProblemKind
+    clip: str
+    place: str
+    detail: str
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -128,6 +180,37 @@ def choose_sample(videos: Sequence[StoredVideo], size: int, seed: int) -> list[S
     return sorted(videos, key=sort_key)[:size]
 
 
+def check_shards(folder: Location, video: StoredFootage) -> tuple[Problem, ...]:
+    """Check all shards of a video, or of a clip's masks; return at most one problem per shard."""
+    found = [(folder / shard.path, _fault(folder / shard.path, video, shard)) for shard in video.shards]
+    return tuple(
+        Problem(kind=fault[0], clip=video.clip, place=place.uri, detail=fault[1]) for place, fault in found if fault
+    )
+
+
+def _fault(place: Location, video: StoredFootage, shard: StoredShard) -> tuple[ProblemKind, str] | None:
+    try:
+        if not place.exists():
+            return "shard_missing", "the log names it, but there is no such file"
+        with place.open_input() as stream:
+            digest, num_bytes = read_digest(stream)
+        if num_bytes != shard.num_bytes:
+            return "shard_bytes", f"{num_bytes} bytes, the log says {shard.num_bytes}"
+        if not matches_name(place, digest.hex()):
+            report_damage(place)  # its size and its time may be unchanged
+            return "shard_bytes", f"its SHA-256 is {digest.hex()}, which does not match its name"
+        rows = [tuple(row.values()) for row in read_shard_rows(place, ("video_id", "recipe_hash", "frame_index"))]
+    except (StorageError, DatasetError, OSError) as error:
+        return "shard_unreadable", str(error)
+    if len(rows) != shard.num_rows:
+        return "shard_rows", f"{plural(len(rows), 'row')}, the log says {shard.num_rows}"
+    for number, row in enumerate(rows):
+        expected = (video.video_id, video.recipe_hash, shard.first_frame + number)
+        if row != expected:
+            return "shard_rows", f"row {number} is {row}, the log says {expected} (video, recipe, frame)"
+    return None
+
+
 def left_out_shots(uri: str, videos: Sequence[StoredVideo]) -> dict[str, frozenset[int]]:
     """Return, by video, the shots that ingest skipped as duplicates of other clips.
 
@@ -155,35 +238,145 @@ def _rebuild(
     checks: list[VideoCheck] = []
 
     def on_result(result: PoolResult[VideoToRebuild]) -> None:
-        checks.append(_check_of(result))
-        on_progress(len(checks), len(videos), result.item.video.clip)
+        video = result.item.video
+        if isinstance(result.error, GwmError):  # it would affect every video
+            raise result.error
+        crash = f"decoding it again crashed the process {result.attempts} times: {result.error}"
+        checks.append(result.value if result.status == "done" else _one_problem(video, "source_rejected", crash))
+        on_progress(len(checks), len(videos), video.clip)
 
     if videos:
         left_out = left_out_shots(snapshot.uri, videos)
         items = [VideoToRebuild(video=video, left_out=left_out[video.video_id]) for video in videos]
-        if is_small_job(((video.recipe, video.num_frames * video.width * video.height) for video in videos), settings):
-            settings = settings.model_copy(update={"ingest_actors": 0})
-        with pool_session(settings):
-            share = resources(needs_of(video.recipe for video in videos), len(videos), settings)
-            job = RebuildJob(
-                dataset_uri=snapshot.uri,
-                weights=weights,
-                device=share.device,
-                num_threads=share.num_threads,
-                limits=settings.decode,
-            )
-            reads = {"the dataset": [snapshot.uri], "the footage": [video.source for video in videos]}
+        reads = {"the dataset": [snapshot.uri], "the footage": [video.source for video in videos]}
+        with rebuild_pool(videos, snapshot.uri, settings, weights) as (job, share):
             run_pool(RebuildWorker, (job,), items, resources=share, on_result=on_result, reads=reads)
     return checks
 
 
-def _check_of(result: PoolResult[VideoToRebuild]) -> VideoCheck:
-    """Return the result of a video, or a problem if its process died. Raises errors that would affect every video."""
-    if result.status == "done":
-        check: VideoCheck = result.value
+@dataclass(frozen=True, kw_only=True)
+class VideoToRebuild:
+    """A stored video. ``left_out`` holds the indices of its shots that ingest skipped as duplicates."""
+
+    video: StoredVideo
+    left_out: frozenset[int] = frozenset()
+
+
+@dataclass(kw_only=True)
+class VideoCheck:
+    """The comparison of one video's stored and rebuilt rows.
+
+    Attributes:
+        num_equal: Frames whose image is bit-identical.
+        differences: For each kind of difference, the number of such frames and the first as an example.
+    """
+
+    problems: tuple[Problem, ...] = ()
+    num_frames: int = 0
+    num_equal: int = 0
+    max_flow_px: float = 0.0
+    differences: dict[ProblemKind, tuple[int, str]] = field(default_factory=dict)
+
+    def add(self, stored: StoredRow | None, made: FrameRow | None) -> None:
+        """Compare one frame; None stands for a missing row."""
+        found = dict(reversed(list(self._differences(stored, made))))  # one of each kind, the first
+        for kind, detail in found.items():
+            count, example = self.differences.get(kind, (0, f"frame {self.num_frames}: {detail}"))
+            self.differences[kind] = count + 1, example
+        self.num_frames += 1
+
+    def _differences(self, stored: StoredRow | None, made: FrameRow | None) -> Iterator[tuple[ProblemKind, str]]:
+        if stored is None or made is None:
+            yield "frames", "not stored" if stored is None else "stored, but not in the footage"
+            return
+        if abs(stored["time_seconds"] - made.time_seconds) > SAME_TIME_SECONDS:
+            yield "frames", f"stored at {stored['time_seconds']} s, now at {made.time_seconds} s"
+        if (stored["width"], stored["height"]) != (made.width, made.height):
+            yield "frames", f"stored as {stored['width']}x{stored['height']}, now {made.width}x{made.height}"
+        self.num_equal += stored["jpeg"] == made.jpeg
+        if (difference := _difference(stored["jpeg"], made.jpeg)) > MAX_MEAN_DIFFERENCE:
+            yield "pictures", f"{difference:.2f} grey levels off on average"
+        if _difference(stored["annotation"], made.annotation) > 0:
+            yield "annotations", "pixels differ"
+        for gap, flow in made.flows.items():
+            difference = _flow_difference(stored[flow_column(gap)], flow)
+            if difference < math.inf:
+                self.max_flow_px = max(self.max_flow_px, difference)
+            if difference > MAX_FLOW_DIFFERENCE_PX:
+                yield "flow", f"gap {gap}: up to {difference:.3f} px off"
+
+
+class RebuildWorker:
+    """Rebuilds one video after another, in a process of its own."""
+
+    def __init__(self, job: IngestJob) -> None:
+        use_threads(job.num_threads)
+        self._job = job
+        self._estimator = cache(lambda recipe: estimator_of(replace(job, recipe=recipe)))  # a dataset has few recipes
+
+    def run(self, wanted: VideoToRebuild) -> VideoCheck:
+        """Rebuild the rows of a stored video and compare them. Raises WeightsError if the flow weights differ."""
+        video = wanted.video
+        source = check_source(video.source, video.video_id)
+        if source.item is None:
+            return _one_problem(video, "source_gone", source.detail)
+        if source.state == "changed":
+            return _one_problem(video, "source_changed", source.detail)
+        check = VideoCheck()
+        try:
+            for stored, made in self._rows(wanted, source.item):
+                check.add(stored, made)
+        except FootageError as error:
+            return _one_problem(video, "source_rejected", f"the file is unchanged, but decoding it fails now: {error}")
+        except DatasetError as error:
+            return _one_problem(video, "shard_unreadable", str(error))
+        for kind, (count, example) in check.differences.items():
+            detail = f"{count} of {plural(check.num_frames, 'frame')} differ, first {example}"
+            check.problems += (Problem(kind=kind, clip=video.clip, place=video.source, detail=detail),)
         return check
-    if isinstance(result.error, GwmError):
-        raise result.error
-    detail = f"decoding it again crashed the process {result.attempts} times: {result.error}"
-    video = result.item.video
-    return VideoCheck(problems=(Problem(kind="source_rejected", clip=video.clip, place=video.source, detail=detail),))
+
+    def _rows(self, wanted: VideoToRebuild, item: FootageItem) -> Iterator[tuple[StoredRow | None, FrameRow | None]]:
+        """Yield pairs of a stored and a rebuilt row; None where one side has no such row."""
+        video = wanted.video
+        recipe = video.recipe
+        columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
+        folder = location(self._job.dataset_uri) / FRAMES_TABLE
+        options = stored_options(video, item, (time_range(folder, clip) for clip in video.clips), self._job.limits)
+        frames = iterate_frames(item, options, self._job.limits)
+        estimator = self._estimator(recipe)
+        # Split at the stored shot boundaries: the release that ingested the video may have detected other cuts.
+        for clip in video.clips:
+            if clip.shot - 1 in wanted.left_out:
+                (first,) = read_rows(folder, clip, ["time_seconds"], frames=[0])
+                frames = from_time(frames, first["time_seconds"])
+            rebuilt = frame_rows(estimator, islice(frames, clip.num_frames), recipe)
+            yield from zip_longest(read_rows(folder, clip, columns), rebuilt)
+        if video.clips[-1].shot + 1 not in wanted.left_out:
+            yield from ((None, row) for row in frame_rows(estimator, frames, recipe))
+
+
+def _one_problem(video: StoredVideo, kind: ProblemKind, detail: str) -> VideoCheck:
+    return VideoCheck(problems=(Problem(kind=kind, clip=video.clip, place=video.source, detail=detail),))
+
+
+def _difference(stored: bytes | None, made: bytes | None) -> float:
+    """Mean absolute difference of two encoded images in grey levels; infinite when they can not be compared."""
+    if stored == made:
+        return 0.0
+    if stored is None or made is None:
+        return math.inf
+    before, after = (cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_UNCHANGED) for data in (stored, made))
+    if before is None or after is None or before.shape != after.shape:
+        return math.inf
+    return float(cv2.absdiff(before, after).mean())
+
+
+def _flow_difference(stored: bytes | None, made: bytes | None) -> float:
+    """Largest difference of two encoded flow fields in pixels; infinite when they can not be compared."""
+    if stored == made:
+        return 0.0
+    if stored is None or made is None:
+        return math.inf
+    before = decode_flow(stored)
+    after = decode_flow(made)
+    return float(np.abs(before - after).max()) if before.shape == after.shape else math.inf

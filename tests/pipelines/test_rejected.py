@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pipelines.commands.rejected import describe_rejected
+from pipelines.commands.data import describe_rejected
 from tasks.base.errors import Rejection, RejectionReason
 from tasks.dataset.rejections import record_rejected
 

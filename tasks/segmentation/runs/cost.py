@@ -12,21 +12,18 @@ from dataclasses import replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tasks.base.errors import FootageError, Rejection
 from tasks.base.settings import Settings
 from tasks.footage.frames import DecodeOptions, iterate_frames, probe
 from tasks.footage.search import FootageItem
+from tasks.ingest.cost import Cost, CostSample, ExpectedSize, Samples, sampled_cost
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import map_items, should_parallelise
 from tasks.segmentation.results.videos import frame_rate
 from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions, segment_task
 from tasks.segmentation.runs.segment import reject_crash, workload
 from tasks.visualisation.video import VideoWriter
-
-if TYPE_CHECKING:  # imports Ray, which a single clip and the review page do not need
-    from tasks.ingest.cost import Cost, CostSample, ExpectedSize
 
 SAMPLE_FRAMES = 250
 """Maximum frames of a sample; above 8 seconds at 30 frames/s, so it runs like a long clip."""
@@ -43,36 +40,27 @@ def estimate_masks(
 
     ``footage`` comes from ``read_headers``. Returns None if no sample could be segmented.
     """
-    from tasks.ingest.cost import choose_samples, total_cost
+
+    def measure(chosen: Sequence[ClipTask], samples: Samples) -> int:
+        def take(clip: ClipTask, found: CostSample | Rejection | BaseException) -> None:
+            outcome: CostSample | Rejection = reject_crash(clip, found)
+            samples[clip.source] = f"{outcome.reason}, {outcome.detail}" if isinstance(outcome, Rejection) else outcome
+
+        limit = len(clips) if should_parallelise(spec, workload(clips, spec), settings) else 0  # as in the real run
+        reads = {"the footage": [clip.source for clip in chosen]}
+        return map_items(spec, chosen, partial(_sample, options), take, settings, limit=limit, reads=reads)
 
     kinds = [[clip for clip in clips if (clip.item.kind == "image") == is_image] for is_image in (False, True)]
-    chosen = [clip for kind in kinds for clip in choose_samples(kind, footage)]
-    samples: dict[str, CostSample] = {}
-    problems: list[str] = []
-
-    def take(clip: ClipTask, found: CostSample | Rejection | BaseException) -> None:
-        outcome: CostSample | Rejection = reject_crash(clip, found)
-        if isinstance(outcome, Rejection):
-            problems.append(f"{clip.source}: {outcome.reason}, {outcome.detail}")
-        else:
-            samples[clip.source] = outcome
-
-    limit = len(clips) if should_parallelise(spec, workload(clips, spec), settings) else 0  # the pool of the real run
-    reads = {"the footage": [clip.source for clip in chosen]}
-    num_workers = map_items(spec, chosen, partial(_sample, options), take, settings, limit=limit, reads=reads)
-    return total_cost(kinds, footage, samples, num_workers, problems, by_frames=True) if samples else None
+    return sampled_cost(kinds, footage, measure, by_frames=True)
 
 
 def _sample(options: SegmentOptions, loaded: LoadedPredictor, clip: ClipTask) -> CostSample | Rejection:
     """Segment the start of a clip into a temporary folder."""
-    from tasks.ingest.cost import CostSample
-
     with tempfile.TemporaryDirectory(prefix="gwm-plan-") as name:
         out = Path(name) / "out"
         try:
-            found = segment_task(
-                str(out), options, loaded, replace(clip, item=start_of(clip.item, Path(name), options.decode))
-            )
+            start = replace(clip, item=start_of(clip.item, Path(name), options.decode))
+            found = segment_task(str(out), options, loaded, start)
         except FootageError as error:
             return Rejection(source=clip.source, reason=error.reason, detail=error.detail)
         if isinstance(found, Rejection):

@@ -22,9 +22,10 @@ from tasks.ingest.cost import size_notice
 from tasks.ingest.excerpts import choose_excerpts, find_excerpts
 from tasks.ingest.ingest import prepare_ingest, run_ingest
 from tasks.ingest.recipes import make_recipe
+from tasks.ingest.worker import IngestJob
 from tasks.inspection.preview import write_preview
-from tasks.inspection.rebuild import RebuildJob, RebuildWorker, VideoToRebuild
 from tasks.inspection.trace import trace
+from tasks.inspection.verify import RebuildWorker, VideoToRebuild
 from tasks.storage.location import location
 
 SCENE = cv2.resize(np.random.default_rng(0).integers(60, 200, (24, 80, 3), np.uint8), (400, 120))
@@ -60,7 +61,7 @@ def ingest(sources, dataset, request=REQUEST):
 
 
 def problems(snapshot):
-    worker = RebuildWorker(RebuildJob(dataset_uri=snapshot.uri))
+    worker = RebuildWorker(IngestJob(dataset_uri=snapshot.uri, recipe=snapshot.videos[0].recipe))
     return [problem for video in snapshot.videos for problem in worker.run(VideoToRebuild(video=video)).problems]
 
 
@@ -85,7 +86,7 @@ def test_passages_and_one_empty_excerpt_are_kept_and_can_be_found_again(tmp_path
 
 @pytest.mark.slow
 def test_a_copy_and_a_second_empty_recording_are_skipped_but_another_day_is_not(tmp_path, monkeypatch):
-    monkeypatch.setattr("tasks.ingest.allowance.TRAINING_FRAMES", 0)
+    monkeypatch.setattr("tasks.ingest.ingest.TRAINING_FRAMES", 0)
     smaller = (cv2.resize(image, (96, 54), interpolation=cv2.INTER_AREA) for image in yard(36, [20]))
     videos = [
         write(tmp_path / "a.mp4", yard(36, [20])),

@@ -17,10 +17,9 @@ from tasks.dataset.clips import read_clips
 from tasks.dataset.recipe import Recipe
 from tasks.dataset.rejections import read_rejected
 from tasks.ingest.ingest import prepare_ingest, run_ingest
-from tasks.ingest.outcome import IngestSummary, VideoOutcome
+from tasks.ingest.outcome import DEFAULT_PERCENT, MIN_VIDEOS_FOR_BUDGET, IngestSummary, VideoOutcome, over_budget
 from tasks.ingest.plan import GONE_AND_KEPT, IngestPlan
 from tasks.ingest.publisher import Publisher
-from tasks.ingest.report import DEFAULT_PERCENT, MIN_VIDEOS_FOR_BUDGET, over_budget
 from tasks.ingest.worker import IngestJob, IngestWorker
 from tests.tasks.support.small_footage import IN_THIS_PROCESS, RECIPE, WIDTH, ingest_here, shard_files, write_clip
 

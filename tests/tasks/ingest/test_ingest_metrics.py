@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import ray
 
-from tasks.ingest import metrics as ingest_metrics
+from tasks.ingest import outcome as ingest_metrics
 from tasks.ingest.outcome import Status, VideoOutcome
 from tests.tasks.compute.test_pool import wait_until
 
@@ -58,6 +58,6 @@ def test_prometheus_can_scrape_the_metrics_of_an_ingest(ray_cluster: None) -> No
 
 
 def test_without_ray_there_are_no_metrics() -> None:
-    with patch("ray.is_initialized", return_value=False), patch("tasks.ingest.metrics._metrics") as made:
+    with patch("ray.is_initialized", return_value=False), patch("tasks.ingest.outcome._metrics") as made:
         ingest_metrics.count_video(DATASET, _outcome("ingested"), 0)
     made.assert_not_called()

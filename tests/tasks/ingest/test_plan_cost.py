@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from pipelines.commands.cost import plan_lines, plan_totals
 from tasks.base.errors import FootageError, Rejection
 from tasks.dataset.catalog import dataset_exists, open_dataset
 from tasks.dataset.recipe import Recipe
@@ -22,11 +23,10 @@ from tasks.ingest.cost import (
     estimate_cost,
     read_headers,
     rows_of,
-    total_cost,
+    sampled_cost,
 )
 from tasks.ingest.ingest import prepare_ingest, run_ingest
 from tasks.ingest.plan import IngestPlan, PlannedVideo
-from tasks.ingest.report import plan_lines, plan_totals
 from tasks.ingest.worker import IngestJob
 from tests.tasks.ingest.test_ingest_plan import stored_video, wanted_video
 from tests.tasks.support.small_footage import HEIGHT, IN_THIS_PROCESS, RECIPE, WIDTH, write_clip
@@ -82,12 +82,18 @@ def test_kinds_of_work_are_counted_apart_and_the_range_is_that_of_the_samples() 
         "/f/dear.mp4": CostSample(num_frames=5, num_pixels=100, seconds=3, num_bytes=250),
         "/f/copied.mp4": CostSample(num_frames=4, num_pixels=100, seconds=0.1, num_bytes=100),
     }
-    cost = total_cost([new, copied], footage, samples, 2)
+
+    def measure(chosen: object, results: dict[str, CostSample | str]) -> int:
+        results.update(samples)
+        return 2
+
+    cost = sampled_cost([new, copied], footage, measure)
     assert cost.worker_seconds == Range(low=21, expected=41, high=61)
     assert cost.stored_bytes == Range(low=2000, expected=4000, high=6000)
     assert (cost.num_sampled_frames, cost.num_unknown) == (14, 0)
-    del samples["/f/copied.mp4"]
-    alone = total_cost([new, copied], footage, samples, 2)
+    samples["/f/copied.mp4"] = "corrupt"
+    alone = sampled_cost([new, copied], footage, measure)
+    assert alone.problems == ("/f/copied.mp4: corrupt",)
     assert (alone.worker_seconds.expected, alone.num_unknown) == (40, 1)
 
 
@@ -122,11 +128,11 @@ def test_a_plan_predicts_the_ingest(tmp_path: Path) -> None:
     assert not dataset_exists(dataset)
     assert lines["text"].why.startswith("new; will be rejected: not_video")
     size = sum(path.stat().st_size for path in tmp_path.rglob("*.*"))
-    assert (total.what, total.num_videos, total.num_bytes, total.num_frames) == ("new", 3, size, 20)
-    assert (total.num_unknown, round(total.minutes * 60 * 24)) == (1, 20)  # a folder counts as 24 frames a second
+    assert (total["what"], total["num_videos"], total["num_bytes"], total["num_frames"]) == ("new", 3, size, 20)
+    assert (total["num_unknown"], round(total["minutes"] * 60 * 24)) == (1, 20)  # a folder counts as 24 frames a second
     run_ingest(plan, dataset, IN_THIS_PROCESS)
     stored = open_dataset(dataset)
-    assert stored.num_frames == total.num_frames
+    assert stored.num_frames == total["num_frames"]
     assert cost is not None
     assert (cost.num_samples, cost.num_sampled_frames, cost.num_unknown, cost.num_workers) == (2, 20, 1, 1)
     assert cost.stored_bytes.low <= cost.stored_bytes.expected <= cost.stored_bytes.high

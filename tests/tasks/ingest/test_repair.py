@@ -96,7 +96,7 @@ def test_a_copied_dataset_is_read_only_once(dataset, tmp_path, monkeypatch):
     copy = str(shutil.copytree(dataset, tmp_path / "copy", copy_function=shutil.copy))
     time.sleep(0.02)
     assert set(outcomes(tmp_path / "footage", copy).values()) == {"skipped"}
-    monkeypatch.setattr("tasks.dataset.damage.hash_file", None)
+    monkeypatch.setattr("tasks.dataset.rows.hash_file", None)
     assert set(outcomes(tmp_path / "footage", copy).values()) == {"skipped"}
 
 

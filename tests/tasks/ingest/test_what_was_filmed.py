@@ -21,7 +21,8 @@ from tasks.experiment.config import load_experiment
 from tasks.footage.discovery import discover
 from tasks.footage.frames import iterate_frames
 from tasks.footage.libraries import INTERLEAVED
-from tasks.ingest import allowance, rows
+from tasks.ingest import ingest as ingest_module
+from tasks.ingest import rows
 from tasks.ingest.excerpts import find_excerpts
 from tasks.ingest.ingest import prepare_ingest, run_ingest
 from tasks.ingest.recipes import make_recipe
@@ -75,7 +76,7 @@ def test_a_recording_that_grows_keeps_its_excerpts_and_their_flow_and_adds_those
     flows = []
     encode = rows.encode_flow
     monkeypatch.setattr(rows, "encode_flow", lambda *given: flows.append(given) or encode(*given))
-    monkeypatch.setattr(allowance, "TRAINING_FRAMES", 0)
+    monkeypatch.setattr(ingest_module, "TRAINING_FRAMES", 0)
     parts = [Path(write(tmp_path / "part.ts", yard(40, passages))).read_bytes() for passages in ([8, 30], [20])]
     video = tmp_path / "day.ts"
     (first,), num_flows = grow(40)
@@ -114,8 +115,8 @@ def test_no_clip_spans_a_pause_and_the_stated_time_is_the_stored_one(tmp_path, r
 
 @pytest.mark.slow
 def test_a_dataset_keeps_more_until_it_has_what_a_training_reads(tmp_path, monkeypatch):
-    assert load_experiment("gwm", EXPERIMENTS).teacher.max_frames == allowance.TRAINING_FRAMES
-    monkeypatch.setattr(allowance, "TRAINING_FRAMES", 70 * RATE)
+    assert load_experiment("gwm", EXPERIMENTS).teacher.max_frames == ingest_module.TRAINING_FRAMES
+    monkeypatch.setattr(ingest_module, "TRAINING_FRAMES", 70 * RATE)
     dataset = str(tmp_path / "d")
     videos = [
         write(tmp_path / f"{seconds}.mp4", yard(seconds, range(1, seconds, 4 - n)))

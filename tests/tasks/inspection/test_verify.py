@@ -20,11 +20,20 @@ from tasks.dataset.describe import describe_dataset
 from tasks.dataset.flow_codec import encode_flow
 from tasks.dataset.snapshot import StoredVideo
 from tasks.dataset.writer import FrameRow
+from tasks.ingest.worker import IngestJob
 from tasks.inspection.export import export_dataset
 from tasks.inspection.preview import write_preview
-from tasks.inspection.rebuild import MAX_FLOW_DIFFERENCE_PX, FrameDifferences, RebuildJob, RebuildWorker, VideoToRebuild
-from tasks.inspection.shards import Problem, check_shards
-from tasks.inspection.verify import choose_sample, sample_size, verify_dataset
+from tasks.inspection.verify import (
+    MAX_FLOW_DIFFERENCE_PX,
+    Problem,
+    RebuildWorker,
+    VideoCheck,
+    VideoToRebuild,
+    check_shards,
+    choose_sample,
+    sample_size,
+    verify_dataset,
+)
 from tasks.storage.hashing import hash_bytes
 from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip
@@ -62,7 +71,7 @@ def video_of(place: Path, clip: str) -> StoredVideo:
 
 def rebuild(place: Path, clip: str, **changes: object) -> dict[str, Problem]:
     video = replace(video_of(place, clip), **changes)  # type: ignore[arg-type]
-    check = RebuildWorker(RebuildJob(dataset_uri=str(place))).run(VideoToRebuild(video=video))
+    check = RebuildWorker(IngestJob(dataset_uri=str(place), recipe=video.recipe)).run(VideoToRebuild(video=video))
     return {problem.kind: problem for problem in check.problems}
 
 
@@ -142,7 +151,7 @@ def test_footage_that_is_gone_changed_or_unreadable_is_named(
     def reject(*_: object) -> None:
         raise FootageError("timeout", "too slow")
 
-    monkeypatch.setattr("tasks.inspection.rebuild.iterate_frames", reject)
+    monkeypatch.setattr("tasks.inspection.verify.iterate_frames", reject)
     assert rebuild(place, "encoded").keys() == {"source_rejected"}
 
 
@@ -155,7 +164,7 @@ def test_shots_are_rebuilt_at_their_stored_boundaries(tmp_path: Path, missing: i
         dataset = ingest_here(source, str(tmp_path / "dataset"), RECIPE.model_copy(update={"shots": "on"}))
     (video,) = open_dataset(dataset).videos
     video = replace(video, shards=tuple(shard for shard in video.shards if shard.shot != missing))
-    worker = RebuildWorker(RebuildJob(dataset_uri=dataset))
+    worker = RebuildWorker(IngestJob(dataset_uri=dataset, recipe=video.recipe))
     check = worker.run(VideoToRebuild(video=video, left_out=frozenset([] if missing is None else [missing])))
     assert (check.problems, check.num_frames) == ((), 9 if missing is None else 6)
     assert bool(worker.run(VideoToRebuild(video=video)).problems) == (missing is not None)
@@ -210,12 +219,12 @@ def flow_off_by(pixels: float) -> bytes:
 )
 def test_tolerances_are_where_they_are_said_to_be(changes: dict[str, object], kinds: set[str]) -> None:
     stored = {**vars(row()), "flow_p1": row().flows[1], "flow_m1": None}
-    comparison = FrameDifferences()
+    comparison = VideoCheck()
     comparison.add(stored, row(**changes))
     assert comparison.differences.keys() == kinds
     comparison.add(None, row())
     comparison.add(stored, None)
-    assert comparison.result.num_frames == 3
+    assert comparison.num_frames == 3
     assert comparison.differences["frames"][0] == 2 + ("frames" in kinds)
 
 
