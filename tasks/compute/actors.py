@@ -16,7 +16,6 @@ from ray.exceptions import RayError, RayTaskError
 from tasks.base.errors import ConfigError, DeviceError, GwmError, ServiceError
 from tasks.compute.contention import Claim, actor_name
 from tasks.compute.devices import gpu_problem_of_worker
-from tasks.compute.shared_paths import SharedPath, require_visible
 from tasks.compute.shares import PoolResources
 from tasks.storage.retries import keep_transience
 
@@ -35,20 +34,6 @@ class Worker(Protocol):
     def run(self, item: Any, /) -> Any:
         """Process one item. The item and the result are sent between processes, so keep both small."""
         ...
-
-
-@dataclass(frozen=True)
-class WorkerFactory:
-    """Constructs a worker, if its node sees ``paths``."""
-
-    worker_class: Callable[..., Worker]
-    arguments: tuple[Any, ...]
-    paths: Sequence[SharedPath]
-
-    def __call__(self) -> Worker:
-        """Build the worker, once its node is known to see the paths."""
-        require_visible(self.paths)
-        return self.worker_class(*self.arguments)
 
 
 @dataclass(eq=False)
@@ -70,7 +55,7 @@ class Actor:
 class ActorGroup:
     """The live actors of a pool. ``starting`` maps each unfinished ``start`` call to its actor."""
 
-    def __init__(self, factory: WorkerFactory, share: PoolResources, max_attempts: int) -> None:
+    def __init__(self, factory: Callable[[], Worker], share: PoolResources, max_attempts: int) -> None:
         self._factory = [ray.put(factory)]  # in a list, so that ``start`` unpickles it and raises the errors of that
         self._share = share
         self._max_failed_starts = max_attempts * share.num_actors

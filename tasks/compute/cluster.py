@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from tasks.base.errors import ServiceError
 from tasks.base.release import VERSION, VERSION_VARIABLE
 from tasks.base.settings import START_SECONDS, Settings, job_environment, prepare_process
 from tasks.compute.allocation import available_memory, num_cpus
+from tasks.compute.contention import read_nodes
 from tasks.compute.devices import gpu_problem_of_worker, select_device
 from tasks.compute.driver import WORKER_VARIABLE, serving_workers
 from tasks.compute.ray_start import (
@@ -33,9 +34,10 @@ from tasks.compute.shares import HERE, Needs, Node, PoolResources, size_pool
 
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 _SHIPPED_PACKAGES = ("model", "tasks")
-WORKER_START = "tasks.compute.worker_start.load_packages"
+WORKER_START = "tasks.compute.ray_start.load_packages"
 _SMALLEST_GPU_NODE = {"CPU": 4, "GPU": 1}
 _MEBIBYTE = 1 << 20
+_QUIET: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR, "configure_logging": True}
 _WORKER_TIMEOUTS = dict.fromkeys(
     ("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "RAY_WORKER_PROCESS_SETUP_HOOK_LOAD_TIMEOUT"), str(START_SECONDS)
 )
@@ -118,10 +120,14 @@ def running_nodes(settings: Settings) -> list[Node]:
     Raises:
         ConfigError: ``GWM_DEVICE=cuda`` is set and this node has a GPU that torch cannot use.
     """
+    nodes = read_nodes()
     here = ray.get_runtime_context().get_node_id()
-    nodes = usable_nodes(ray.nodes(), here, lambda: _computes_on_gpu(settings))
-    lacks_gpu = settings.device == "cuda" and not any(node.get("GPU") for node in nodes)
-    return [*nodes, _SMALLEST_GPU_NODE] if lacks_gpu and settings.ray_address and settings.ray_adds_gpus else nodes
+    if nodes.get(here, {}).get("GPU") and not _computes_on_gpu(settings):
+        nodes[here] = {**nodes[here], "GPU": 0}
+    lacks_gpu = settings.device == "cuda" and not any(node.get("GPU") for node in nodes.values())
+    if lacks_gpu and settings.ray_address and settings.ray_adds_gpus:
+        return [*nodes.values(), _SMALLEST_GPU_NODE]
+    return list(nodes.values())
 
 
 def _computes_on_gpu(settings: Settings) -> bool:
@@ -132,18 +138,10 @@ def _computes_on_gpu(settings: Settings) -> bool:
     return select_device(settings.model_copy(update={"ray_address": None})) == "cuda"  # as a worker, not a driver
 
 
-def usable_nodes(nodes: Iterable[Mapping[str, Any]], here: str, computes_on_gpu: Callable[[], bool]) -> list[Node]:
-    """Return the resources of the live ``nodes`` (from ``ray.nodes()``), without unusable GPUs of the node ``here``."""
-    found = [(node["NodeID"], node["Resources"]) for node in nodes if node["Alive"]]
-    return [
-        {**has, "GPU": 0} if name == here and has.get("GPU") and not computes_on_gpu() else has for name, has in found
-    ]
-
-
 def _connect(settings: Settings) -> None:
     packages = [str(PROJECT_ROOT / name) for name in _SHIPPED_PACKAGES]
     variables = {**job_environment(), **_worker_environment(settings), WORKER_VARIABLE: "1"}
-    ray.init(address=settings.ray_address, runtime_env={"py_modules": packages, "env_vars": variables}, **_quiet())
+    ray.init(address=settings.ray_address, runtime_env={"py_modules": packages, "env_vars": variables}, **_QUIET)
 
 
 @contextmanager
@@ -171,7 +169,9 @@ def _own_ray_processes() -> list[psutil.Process]:
 
 
 def _start_local(settings: Settings) -> None:
-    variables = {"PYTHONPATH": _python_path(), **_WORKER_TIMEOUTS, **_worker_environment(settings)}
+    # This project comes first, in case another package is also called ``tasks``.
+    python_path = os.pathsep.join(filter(None, [str(PROJECT_ROOT), os.environ.get("PYTHONPATH")]))
+    variables = {"PYTHONPATH": python_path, **_WORKER_TIMEOUTS, **_worker_environment(settings)}
     variables["RAY_TRAIN_ENABLE_PREEMPTION_WATCHER"] = "0"  # a further process, which only a cluster needs
     object_store = settings.ray_object_store_mb * _MEBIBYTE
     with _killed_on_failure(), without_usage_stats_process(), long_start_timeout(), private_node():
@@ -184,7 +184,7 @@ def _start_local(settings: Settings) -> None:
             _system_config={"enable_metrics_collection": False},
             object_store_memory=object_store,
             runtime_env={"env_vars": variables, "worker_process_setup_hook": WORKER_START},
-            **_quiet(),
+            **_QUIET,
         )
 
 
@@ -192,12 +192,3 @@ def _worker_environment(settings: Settings) -> dict[str, str]:
     """Return the variables that give workers the driver's version, and hide the GPUs if ``GWM_DEVICE=cpu``."""
     rate = {"GWM_DECODE_FRAME_RATE": str(settings.decode.frame_rate)} if settings.decode.frame_rate else {}
     return {VERSION_VARIABLE: VERSION, **rate, **({"CUDA_VISIBLE_DEVICES": ""} if settings.device == "cpu" else {})}
-
-
-def _quiet() -> dict[str, Any]:
-    return {"log_to_driver": False, "logging_level": logging.ERROR, "configure_logging": True}
-
-
-def _python_path() -> str:
-    """Return the workers' PYTHONPATH, with this project first in case another package is also called ``tasks``."""
-    return os.pathsep.join([str(PROJECT_ROOT), *filter(None, [os.environ.get("PYTHONPATH")])])

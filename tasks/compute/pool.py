@@ -1,13 +1,13 @@
 """A pool of Ray actors that processes many items and returns exactly one result for each.
 
 An exception becomes a result. So does a crash, such as a segmentation fault or an out-of-memory kill, after the
-item was tried ``max_attempts`` times. An actor is stopped as soon as no item is left for it,
-even if it is still starting, which frees its GPU. All actors stop with the pool, also on Ctrl-C or a cancelled flow.
+item was tried ``MAX_ATTEMPTS`` times. An actor is stopped as soon as no item is left for it, even if it is still
+starting, which frees its GPU. All actors stop with the pool, also on Ctrl-C or a cancelled flow.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -15,12 +15,12 @@ from itertools import count, islice
 from typing import Any
 
 from tasks.base.settings import Settings
-from tasks.compute.actors import ActorGroup, Worker, WorkerFactory
+from tasks.compute.actors import ActorGroup, Worker
 from tasks.compute.allocation import limited_threads
 from tasks.compute.cluster import ray_session
 from tasks.compute.contention import explained_waits
-from tasks.compute.scheduler import Item, PoolResult, Scheduler
-from tasks.compute.shared_paths import marked_folders, read_paths
+from tasks.compute.scheduler import MAX_ATTEMPTS, Item, PoolResult, Scheduler
+from tasks.compute.shared_paths import SharedPath, marked_folders, read_paths, require_visible
 from tasks.compute.shares import PoolResources
 
 
@@ -30,7 +30,6 @@ def run_pool(
     items: Iterable[Item],
     *,
     resources: PoolResources,
-    max_attempts: int = 2,
     on_result: Callable[[PoolResult[Item]], None],
     reads: Mapping[str, Iterable[str]] | None = None,
     writes: Mapping[str, str] | None = None,
@@ -44,7 +43,6 @@ def run_pool(
         arguments: Arguments of ``worker_class``. They may be large, such as a model's weights.
         items: Consumed lazily, at most one item per actor ahead.
         resources: The pool's size. With ``num_actors=0`` this process does the work, without crash isolation.
-        max_attempts: Tries per item after a crash, or an exception that is no GwmError.
         on_result: Called in this process once per item, in order of completion. If it raises, the pool stops.
         reads: URIs that the workers read, by their name in a message, such as ``the footage``.
         writes: Folders that they write to, likewise.
@@ -56,12 +54,13 @@ def run_pool(
         ConfigError: An actor of a cluster does not see ``reads`` or ``writes``, or cannot use a required GPU.
         ServiceError: An actor died before its first item.
     """
+    new_worker = partial(worker_class, *arguments)
     if resources.num_actors == 0:
-        _run_here(worker_class, arguments, filter(is_wanted, items), on_result, next_step)
+        _run_here(new_worker, filter(is_wanted, items), on_result, next_step)
         return
     later = iter(items)
     results: list[PoolResult[Item]] = []
-    with _scheduler(worker_class, arguments, resources, max_attempts, reads or {}, writes or {}) as pool:
+    with _scheduler(new_worker, resources, reads or {}, writes or {}) as pool:
 
         def fill() -> None:
             pool.queue.extend(islice(later, max(0, resources.num_actors + resources.num_waiting - len(pool.queue))))
@@ -85,7 +84,6 @@ def run_in_order(
     arguments: tuple[Any, ...],
     *,
     resources: PoolResources,
-    max_attempts: int = 2,
     reads: Mapping[str, Iterable[str]] | None = None,
 ) -> Generator[PoolResult[int]]:
     """Yield the results of ``run(0)``, ``run(1)``, ... in order, until one returns None.
@@ -96,7 +94,8 @@ def run_in_order(
     finished: dict[int, PoolResult[int]] = {}
     num_ahead = 2 * resources.num_actors
     fixed_size = replace(resources, num_waiting=0)
-    with _scheduler(_Ascending, (worker_class, arguments), fixed_size, max_attempts, reads or {}, {}) as pool:
+    new_worker = partial(worker_class, *arguments)
+    with _scheduler(partial(_Ascending, new_worker), fixed_size, reads or {}, {}) as pool:
         pool.queue.extend(range(num_ahead))
         for number in count():
             pool.assign()
@@ -113,24 +112,22 @@ def run_in_order(
 class _Ascending:
     """Constructs its worker anew when it takes over an earlier index from a stopped actor."""
 
-    def __init__(self, worker_class: Callable[..., Worker], arguments: tuple[Any, ...]) -> None:
-        self._new = partial(worker_class, *arguments)
-        self._worker = self._new()
+    def __init__(self, new_worker: Callable[[], Worker]) -> None:
+        self._new_worker = new_worker
+        self._worker = new_worker()
         self._last = -1
 
     def run(self, number: int) -> Any:
         if number <= self._last:
-            self._worker = self._new()
+            self._worker = self._new_worker()
         self._last = number
         return self._worker.run(number)
 
 
 @contextmanager
 def _scheduler(
-    worker_class: Callable[..., Worker],
-    arguments: tuple[Any, ...],
+    new_worker: Callable[[], Worker],
     resources: PoolResources,
-    max_attempts: int,
     reads: Mapping[str, Iterable[str]],
     writes: Mapping[str, str],
 ) -> Iterator[Scheduler[Any]]:
@@ -140,11 +137,16 @@ def _scheduler(
         writes = {}
     with marked_folders(writes) as marked, explained_waits(resources.purpose):
         paths = [*marked, *(path for role, uris in reads.items() for path in read_paths(role, uris))]
-        actors = ActorGroup(WorkerFactory(worker_class, arguments, paths), resources, max_attempts)
+        actors = ActorGroup(partial(_checked_worker, new_worker, paths), resources, MAX_ATTEMPTS)
         try:
-            yield Scheduler(actors, resources, max_attempts)
+            yield Scheduler(actors, resources)
         finally:
             actors.stop(*actors.alive)
+
+
+def _checked_worker(new_worker: Callable[[], Worker], paths: Sequence[SharedPath]) -> Worker:
+    require_visible(paths)
+    return new_worker()
 
 
 @contextmanager
@@ -156,15 +158,14 @@ def pool_session(settings: Settings) -> Iterator[None]:
 
 
 def _run_here(
-    worker_class: Callable[..., Worker],
-    arguments: tuple[Any, ...],
+    new_worker: Callable[[], Worker],
     items: Iterable[Item],
     on_result: Callable[[PoolResult[Item]], None],
     next_step: Callable[[PoolResult[Item]], Item | None],
 ) -> None:
     worker: Worker | None = None
     for item in items:
-        worker = worker or worker_class(*arguments)
+        worker = worker or new_worker()
         result = _call(worker, item)
         while (step := next_step(result)) is not None:
             result = _call(worker, step)

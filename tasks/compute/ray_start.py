@@ -1,4 +1,4 @@
-"""Changes to the start of a Ray node for which Ray 2.60 has no option."""
+"""Changes to the start of a Ray node and its workers, for which Ray 2.60 has no option."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
+from unittest.mock import patch
 
 from ray import _raylet
 from ray._private import ray_constants, services
@@ -19,6 +20,15 @@ from tasks.base.orphans import mortal_environment
 from tasks.base.settings import START_SECONDS, local_ray_authentication
 
 _AGENTS = ("METRICS_AGENT", "METRICS_EXPORT", "DASHBOARD_AGENT_LISTEN", "RUNTIME_ENV_AGENT")
+
+
+def load_packages() -> None:
+    """Import this project's packages while they are still first on ``sys.path``; the setup hook of every worker.
+
+    Afterwards Ray puts the driver's working directory first, and that may contain a user's own ``tasks`` or ``model``.
+    """
+    import model  # noqa: F401
+    import tasks  # noqa: F401
 
 
 def reload_ray_config() -> None:
@@ -49,20 +59,18 @@ def private_node() -> Iterator[None]:
 
     It gets no autoscaler either, which has nothing to scale and would serve its metrics without a token.
     """
-    saved = (services.start_ray_process, Node.start_monitor, ray_constants.ENABLE_RAY_CLUSTER)
     start = services.start_ray_process
 
     def start_privately(*arguments: Any, env_updates: dict[str, str] | None = None, **options: Any) -> Any:
         variables = {**(env_updates or {}), **mortal_environment(), ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR: "0"}
         return start(*arguments, env_updates=variables, **options)
 
-    services.start_ray_process = start_privately
-    Node.start_monitor = lambda *_: None
-    ray_constants.ENABLE_RAY_CLUSTER = False
-    try:
+    with (
+        patch.object(services, "start_ray_process", start_privately),
+        patch.object(Node, "start_monitor", lambda *_: None),
+        patch.object(ray_constants, "ENABLE_RAY_CLUSTER", False),
+    ):
         yield
-    finally:
-        services.start_ray_process, Node.start_monitor, ray_constants.ENABLE_RAY_CLUSTER = saved
 
 
 @contextmanager
@@ -72,12 +80,8 @@ def without_usage_stats_process() -> Iterator[None]:
     That process always runs the usage statistics module, which queries the metadata addresses of three cloud providers
     even when statistics are disabled.
     """
-    start = Node.start_api_server
-    Node.start_api_server = lambda *_, **__: None
-    try:
+    with patch.object(Node, "start_api_server", lambda *_, **__: None):
         yield
-    finally:
-        Node.start_api_server = start
 
 
 @contextmanager
@@ -94,11 +98,8 @@ def long_start_timeout() -> Iterator[None]:
         start(node, *arguments, **options)
         _wait_until_registered(node)
 
-    Node.start_raylet = start_and_wait
-    try:
+    with patch.object(Node, "start_raylet", start_and_wait):
         yield
-    finally:
-        Node.start_raylet = start
 
 
 def _choose_agent_ports(node: Node) -> None:

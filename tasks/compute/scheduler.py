@@ -33,30 +33,10 @@ from tasks.compute.shares import Node, PoolResources
 
 logger = logging.getLogger(__name__)
 
-# Decides how many GPUs of a shared cluster a pool may use. Its other actors compute on CPUs.
-
-
-def gpus_for_pool(
-    share: PoolResources, nodes: Mapping[str, Node], others: Sequence[Claim], pending: Sequence[Claim]
-) -> int:
-    """Return how many GPUs a pool may use, given the granted claims of ``others`` and those with precedence.
-
-    A pool that is mostly CPU work waits for no GPU, and also leaves them to a training that is about to start. One that
-    fills its GPUs waits for other pools, but not for a training, which may take days.
-    """
-    holders = [claim for claim in others if claim.purpose == TRAINING]
-    wanted = 0.0
-    if share.grows_on_cpus:
-        holders = [claim for claim in others if share.is_background or not claim.is_background]
-        wanted = sum(claim.resources.get("GPU", 0) for claim in pending if claim.purpose == TRAINING)
-    held = {name: [claim for claim in holders if claim.node_id == name] for name in nodes}
-    return max(0, sum(num_fitting({"GPU": 1}, nodes[name], held[name]) for name in nodes) - round(wanted))
-
-
-# Assigns the items of a pool to its actors, replaces broken actors, and yields to other jobs.
-
 Item = TypeVar("Item")
 
+MAX_ATTEMPTS = 2
+"""Tries per item after a crash, or an exception that is no GwmError."""
 
 POLL_SECONDS = 3.0
 """How often a pool looks at the other jobs."""
@@ -89,12 +69,11 @@ class _Assignment(Generic[Item]):
 class Scheduler(Generic[Item]):
     """The state of a running pool. Its caller fills ``queue``, and alternates ``assign`` and ``collect``."""
 
-    def __init__(self, actors: ActorGroup, share: PoolResources, max_attempts: int) -> None:
+    def __init__(self, actors: ActorGroup, share: PoolResources) -> None:
         self.queue = deque[Item]()
         self._retries = deque[tuple[Item, int]]()  # with the number of the next attempt
         self._actors = actors
         self._share = share
-        self._max_attempts = max_attempts
         self._idle: list[Actor] = []
         self._busy: dict[ray.ObjectRef, _Assignment[Item]] = {}  # oldest first
         self._failed_places: set[str] = set()
@@ -131,7 +110,7 @@ class Scheduler(Generic[Item]):
     def release_unused(self) -> None:
         """If no item waits, stop the actors that have none, also those that are still starting."""
         if not (self.queue or self._retries):
-            self._stop_unused()
+            self._stop([*self._actors.starting.values(), *self._idle])
 
     def collect(self) -> list[PoolResult[Item]]:
         """Wait up to ``POLL_SECONDS`` for actors to start or to finish, and return the final results."""
@@ -160,7 +139,7 @@ class Scheduler(Generic[Item]):
         work = self._busy.pop(call)
         result = _result(call, work)
         is_unexpected = result.error is not None and not isinstance(result.error, GwmError)
-        is_retried = is_unexpected and work.attempt < self._max_attempts
+        is_retried = is_unexpected and work.attempt < MAX_ATTEMPTS
         if result.status == "died":
             self._actors.stop(work.actor)
         elif result.error is None:
@@ -186,7 +165,7 @@ class Scheduler(Generic[Item]):
         self._next_poll = time.monotonic() + POLL_SECONDS
         if share.is_cluster and share.num_gpus and not share.requires_gpu:
             nodes = read_nodes()
-            count = gpus_for_pool(share, nodes, self._claims_of_others(), read_precedence())
+            count = _gpus_for_pool(share, nodes, self._claims_of_others(), read_precedence())
             is_limited = count < sum(node.get("GPU", 0) for node in nodes.values())
             self._actors.max_with_gpu = count * int(1 / share.num_gpus) if is_limited else None
         if share.is_background:
@@ -217,9 +196,23 @@ class Scheduler(Generic[Item]):
         self._actors.stop(*actors)
         self._idle = [actor for actor in self._idle if actor not in actors]
 
-    def _stop_unused(self) -> None:
-        self._actors.stop(*self._actors.starting.values(), *self._idle)
-        self._idle.clear()
+
+def _gpus_for_pool(
+    share: PoolResources, nodes: Mapping[str, Node], others: Sequence[Claim], pending: Sequence[Claim]
+) -> int:
+    """Return how many GPUs of a shared cluster a pool may use; its other actors compute on CPUs.
+
+    ``others`` are the granted claims of other jobs, and ``pending`` the claims with precedence.
+    A pool that is mostly CPU work waits for no GPU, and also leaves them to a training that is about to start. One that
+    fills its GPUs waits for other pools, but not for a training, which may take days.
+    """
+    holders = [claim for claim in others if claim.purpose == TRAINING]
+    wanted = 0.0
+    if share.grows_on_cpus:
+        holders = [claim for claim in others if share.is_background or not claim.is_background]
+        wanted = sum(claim.resources.get("GPU", 0) for claim in pending if claim.purpose == TRAINING)
+    held = {name: [claim for claim in holders if claim.node_id == name] for name in nodes}
+    return max(0, sum(num_fitting({"GPU": 1}, nodes[name], held[name]) for name in nodes) - round(wanted))
 
 
 def _result(call: ray.ObjectRef, work: _Assignment[Item]) -> PoolResult[Item]:

@@ -62,7 +62,7 @@ class PoolResources:
 
     @property
     def device(self) -> str:
-        """Torch device of an actor; ``usable`` turns it into ``cpu`` in an actor without a GPU."""
+        """Torch device of an actor; ``usable_device`` turns it into ``cpu`` in an actor without a GPU."""
         return "cuda" if self.num_gpus else "cpu"
 
     @property

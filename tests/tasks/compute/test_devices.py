@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -11,8 +13,9 @@ import torch
 import gwm
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
-from tasks.compute.cluster import usable_nodes
+from tasks.compute.cluster import running_nodes
 from tasks.compute.devices import select_device, usable_device
+from tasks.compute.shares import Node
 from tasks.synthetic.random_scenes import random_scene
 
 
@@ -74,11 +77,17 @@ def test_a_gpu_that_computes_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     assert select_device(Settings(device="cpu")) == usable_device("cpu") == "cpu"
 
 
-def test_ray_counts_gpus_that_torch_can_not_use() -> None:
+def test_ray_counts_gpus_that_torch_can_not_use(monkeypatch: pytest.MonkeyPatch) -> None:
     def node(name: str, *, alive: bool = True, **has: float) -> dict[str, object]:
         return {"NodeID": name, "Alive": alive, "Resources": has}
 
+    def usable(nodes: list[dict[str, object]], computes_on_gpu: Callable[[], bool]) -> list[Node]:
+        monkeypatch.setattr("ray.nodes", lambda: nodes)
+        monkeypatch.setattr("tasks.compute.cluster._computes_on_gpu", lambda _: computes_on_gpu())
+        return running_nodes(Settings())
+
+    monkeypatch.setattr("ray.get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "here"))
     nodes = [node("here", CPU=8, GPU=1), node("there", CPU=4, GPU=2), node("gone", alive=False, CPU=2)]
-    assert usable_nodes(nodes, "here", lambda: True) == [{"CPU": 8, "GPU": 1}, {"CPU": 4, "GPU": 2}]
-    assert usable_nodes(nodes, "here", lambda: False) == [{"CPU": 8, "GPU": 0}, {"CPU": 4, "GPU": 2}]
-    assert usable_nodes(nodes[1:], "here", lambda: pytest.fail("nobody asks")) == [{"CPU": 4, "GPU": 2}]
+    assert usable(nodes, lambda: True) == [{"CPU": 8, "GPU": 1}, {"CPU": 4, "GPU": 2}]
+    assert usable(nodes, lambda: False) == [{"CPU": 8, "GPU": 0}, {"CPU": 4, "GPU": 2}]
+    assert usable(nodes[1:], lambda: pytest.fail("nobody asks")) == [{"CPU": 4, "GPU": 2}]

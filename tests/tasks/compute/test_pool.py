@@ -59,16 +59,14 @@ class Moody:
         return item * item
 
 
-def _run(
-    folder: Path, items: list[int | str], mood: str = "good", **options: int
-) -> dict[object, PoolResult[int | str]]:
+def _run(folder: Path, items: list[int | str], mood: str = "good") -> dict[object, PoolResult[int | str]]:
     results: dict[object, PoolResult[int | str]] = {}
 
     def keep(result: PoolResult[int | str]) -> None:
         assert result.item not in results
         results[result.item] = result
 
-    run_pool(Moody, (str(folder), mood), items, resources=TWO, on_result=keep, **options)
+    run_pool(Moody, (str(folder), mood), items, resources=TWO, on_result=keep)
     return results
 
 
