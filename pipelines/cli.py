@@ -66,11 +66,11 @@ class _Command(TyperCommand):
         for parameter in self.params:
             if common and isinstance(parameter, TyperOption) and common.isdisjoint(parameter.opts):
                 parameter.rich_help_panel = "More options"
-        return _hide_flag_types(super().get_params(ctx))
-
-    def collect_usage_pieces(self, ctx: Any) -> list[str]:
-        shown = (parameter for parameter in self.params if not getattr(parameter, "hidden", False))
-        return ["[OPTIONS]", *(piece for parameter in shown for piece in parameter.get_usage_pieces(ctx))]
+        parameters = super().get_params(ctx)  # also has --help
+        for parameter in parameters:
+            if getattr(parameter, "is_flag", False):
+                parameter.metavar = ""  # Typer would print ``<bool>``, which suggests that a flag takes a value
+        return parameters
 
     def parse_args(self, ctx: Any, args: list[str]) -> Any:
         if any(parameter.name == "json_file" for parameter in self.params):
@@ -88,14 +88,6 @@ class _Command(TyperCommand):
             ctx.obj()
         with printing_json(ctx.params), tidy_refusals():
             return super().invoke(ctx)
-
-
-def _hide_flag_types(parameters: list[Any]) -> list[Any]:
-    """Stop Typer from printing ``<bool>`` after flags, which suggests that they take a value."""
-    for parameter in parameters:
-        if getattr(parameter, "is_flag", False):
-            parameter.metavar = ""
-    return parameters
 
 
 class _Group(TyperGroup):
@@ -221,15 +213,15 @@ _COMMANDS = {
 """The subcommands and their examples, in the groups and the order of ``gwm --help``: daily commands come first."""
 
 
-def _register(command: Callable[..., None], example: str, **options: Any) -> None:
+def _register(command: Callable[..., None], example: str, group: str) -> None:
     paragraphs = (inspect.getdoc(command) or "").split("\n\n")
     text = "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)  # Typer would keep the line breaks
-    app.command(cls=_Command, help=text, epilog=f"Example: {example}", **options)(command)
+    app.command(cls=_Command, help=text, epilog=f"Example: {example}", rich_help_panel=group)(command)
 
 
 for _group, _commands in _COMMANDS.items():
     for _command, _example in _commands:
-        _register(_command, _example, rich_help_panel=_group)
+        _register(_command, _example, _group)
 
 
 def main(on_ready: Callable[[], None] | None = None) -> None:

@@ -15,6 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+import typer
+
 from pipelines.interrupt import interruptible
 from pipelines.runtime.environment import load_settings, prepare_environment
 from pipelines.runtime.password import password_file
@@ -84,10 +86,10 @@ class _Page:
 
     def step(self, name: str, work: Callable[[], Result]) -> Result:
         started = time.monotonic()
-        _say(f"\n== {name}")
+        typer.echo(f"\n== {name}")
         self.show(f"Step {name}")
         result = work()
-        _say(f"   done in {time.monotonic() - started:.0f} s")
+        typer.echo(f"   done in {time.monotonic() - started:.0f} s")
         return result
 
 
@@ -97,7 +99,7 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     settings = isolate_in(folder)
     is_hard = _has_dinov2(settings)
     footage = _HARD if is_hard else _EASY
-    _say(footage)
+    typer.echo(footage)
     page = _Page(folder, footage)
     rendered = folder / "rendered"
     clips = page.step("1/6 render footage", lambda: _render(rendered, seed, is_hard))
@@ -105,7 +107,7 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     unseen = [str(each) for each in clips[-_NUM_UNSEEN:]]
     names = [Path(each).stem for each in unseen]
     page.show("Starting", clip=page.link(unseen[0]))
-    _say(f"   to watch the demo, open {page.file}")
+    typer.echo(f"   to watch the demo, open {page.file}")
     # Prefect reads its environment on import, so the flows are imported only now.
     from pipelines.evaluate import evaluate_model
     from pipelines.ingest import ingest_footage
@@ -131,7 +133,7 @@ def run_demo(folder: Path, seed: int = 0) -> None:
     after = page.measure(masks, rendered, names)
     pages = {"report": page.link(scores["page"]), "training": page.link(trained["page"])}
     page.show(None, after=after, verdict=trained["verdict"], **pages, **_next_commands(settings))
-    _say(
+    typer.echo(
         f"\nOn {_NUM_UNSEEN} clips that were not trained on:\n"
         f"  J         {percent(before.j)} before training, {percent(after.j)} after\n"
         f"  frames/s  {before.frames_per_second:4.1f} before training, {after.frames_per_second:4.1f} after\n"
@@ -177,11 +179,6 @@ def _next_commands(settings: Settings) -> dict[str, str]:
         "mlflow": shlex.join(["env", f"GWM_HOME={settings.home_path}", *mlflow_command(settings)]),
         "mlflow_address": f"http://127.0.0.1:{MLFLOW_PORT} (user gwm; the password is in {password_file(settings)})",
     }
-
-
-def _say(text: str) -> None:
-    sys.stdout.write(text + "\n")
-    sys.stdout.flush()
 
 
 if __name__ == "__main__":

@@ -1,4 +1,7 @@
-"""Options that several commands share, and options generated from the fields of a dataclass."""
+"""Options that several commands share, and options generated from the fields of a dataclass.
+
+``--json`` prints the result in every command, also in those where it can take a file.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +32,11 @@ OptionalModel = Annotated[
         "runs:/ID or a folder. Without it, the default pipeline is used."
     ),
 ]
+JsonFile = Annotated[
+    str | None, typer.Option("--json", metavar="[FILE]", help="Print the complete result as JSON, or write it to FILE.")
+]
+
+_STDOUT = "-"
 
 
 def with_options(**groups: type) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -81,15 +89,6 @@ def _option(field: Field[Any], kind: Any) -> inspect.Parameter:
     names = [f"--{field.name.replace('_', '-')}"] if kind is bool else []  # no --no-... counterpart
     annotation = Annotated[kind, typer.Option(*names, help=field.metadata["description"])]
     return inspect.Parameter(field.name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
-
-
-# Makes ``--json`` print the result in every command, also in those where it takes a file.
-
-JsonFile = Annotated[
-    str | None, typer.Option("--json", metavar="[FILE]", help="Print the complete result as JSON, or write it to FILE.")
-]
-
-_STDOUT = "-"
 
 
 def with_json_value(arguments: list[str]) -> list[str]:

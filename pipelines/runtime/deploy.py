@@ -30,7 +30,6 @@ from prefect.flows import Flow, load_flow_from_entrypoint
 from prefect.workers.process import ProcessWorker
 
 from pipelines.runtime.edits import (
-    CLEAR_TEXT,
     Entry,
     clear_secrets,
     differences,
@@ -38,14 +37,18 @@ from pipelines.runtime.edits import (
     job_variables_of,
     parse_entry,
     references_in,
-    upgraded_parameters,
     with_edits,
     without_references,
 )
 from pipelines.runtime.environment import load_settings
-from pipelines.runtime.servers import SERIAL_QUEUES, SILENT_RUNS, WORK_POOL, deployment_variables, module
+from pipelines.runtime.preset import AUTO
+from pipelines.runtime.servers import WORK_POOL, given_variables, module
+from pipelines.runtime.upgrade import REMOVED_DEPLOYMENT, upgraded_parameters
 from tasks.base.credentials import redact
 from tasks.base.documents import load_yaml, read_document
+from tasks.base.settings import Settings
+
+SERIAL_QUEUES = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
 
 _RECORD = "\n\n<!-- The defaults at the last deployment: {} -->"
 _RECORD_PATTERN = re.compile(_RECORD.strip().format("(.*)"))
@@ -59,7 +62,10 @@ _NOT_MERGED = (
     "{}: deployed by `prefect deploy`, because prefect.yaml has keys or placeholders of your own there. "
     "That resets edits on the server, so make them in the file"
 )
-_REMOVED = ("adapt-gwm", "pipelines/adapt.py:adapt_footage")  # deployed up to 0.6.0
+_CLEAR_TEXT = (
+    "{} has stored the secret {} in clear text, where every user of the server can read it. Replace the secret, and "
+    "refer to a Secret block instead; see docs/clusters.md#secrets"
+)
 
 _Tree = dict[str, Any]
 
@@ -67,8 +73,9 @@ _Tree = dict[str, Any]
 def _main() -> None:
     with get_client(sync_client=True) as client:
         create_pool(client)
-        if not client.read_automations_by_name(SILENT_RUNS):
-            client.create_automation(AutomationCore.model_validate(_read("silent_runs.yaml")))
+        silent_runs = AutomationCore.model_validate(_read("silent_runs.yaml"))
+        if not client.read_automations_by_name(silent_runs.name):
+            client.create_automation(silent_runs)
         project = _read("prefect.yaml")
         steps = {key: project[key] for key in ("build", "push", "pull") if project.get(key) is not None}
         for line in deploy_flows(client, [steps | template for template in project["deployments"]]):
@@ -100,13 +107,10 @@ def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]
     records = {each.name: _record_of(each) for each in deployments}
     in_order = (records.get(template["name"]) for template in templates)  # the first is the newest
     previous: _Tree = next((record["variables"] for record in in_order if record), {})
-    variables = {
-        name: value if os.environ.get(name) else previous.get(name, value)
-        for name, value in deployment_variables(load_settings()).items()
-    }
+    variables = default_variables(load_settings()) | previous | given_variables()
     lines = [_PLACES.format(**variables), *_secret_warnings(client, deployments)]
     for each in deployments:
-        if (each.name, each.entrypoint) == _REMOVED:
+        if (each.name, each.entrypoint) == REMOVED_DEPLOYMENT:
             client.delete_deployment(each.id)
             lines.append(f"deleted {each.name}: run segment-footage with adapt_steps instead")
     others = []
@@ -121,6 +125,19 @@ def deploy_flows(client: SyncPrefectClient, templates: list[_Tree]) -> list[str]
     return lines
 
 
+def default_variables(settings: Settings) -> dict[str, str]:
+    """Return the defaults of the variables of prefect.yaml: folders in GWM_HOME, and each run chooses its preset."""
+    home = settings.home_path
+    if "GWM_FOOTAGE" not in os.environ:
+        (home / "footage").mkdir(exist_ok=True)
+    return {
+        "GWM_FOOTAGE": str(home / "footage"),
+        "GWM_DATASET": str(home / "dataset"),
+        "GWM_MASKS": str(home / "masks"),
+        "GWM_EXPERIMENT": AUTO,
+    }
+
+
 def _secret_warnings(client: SyncPrefectClient, deployments: list[DeploymentResponse]) -> Iterator[str]:
     """Yield a line for each secret that some of the pool's deployments have in clear text."""
     known = [str(each.data.get("value")) for each in client.read_block_documents_by_type("secret")]
@@ -128,7 +145,7 @@ def _secret_warnings(client: SyncPrefectClient, deployments: list[DeploymentResp
     for each in (each for each in deployments if each.work_pool_name == WORK_POOL):
         for path in clear_secrets(each.model_dump(include={"parameters", "job_variables"}), known):
             owners[path].append(each.name)
-    return (CLEAR_TEXT.format(", ".join(names), path) for path, names in owners.items())
+    return (_CLEAR_TEXT.format(", ".join(names), path) for path, names in owners.items())
 
 
 def _deploy_by_prefect(client: SyncPrefectClient, templates: list[_Tree], variables: dict[str, str]) -> None:
@@ -184,10 +201,7 @@ def _deploy(client: SyncPrefectClient, entry: Entry, template: _Tree, variables:
 
 def _record_of(deployment: DeploymentResponse) -> _Tree | None:
     found = _RECORD_PATTERN.search(deployment.description or "")
-    record = json.loads(found[1]) if found else None
-    if record and isinstance(record["schedules"], list):  # the first records had only the slugs
-        record["schedules"] = dict.fromkeys(record["schedules"])
-    return record
+    return json.loads(found[1]) if found else None
 
 
 def _defaults(entry: Entry, variables: dict[str, str]) -> _Tree:

@@ -22,7 +22,7 @@ from packaging.specifiers import SpecifierSet
 
 from model.errors import GwmError
 from pipelines.runtime import servers
-from pipelines.runtime.temporary_server import require_readable_database
+from pipelines.runtime.safeguards import require_readable_database
 from tasks.base.settings import Settings
 from tasks.compute.allocation import num_cpus, total_memory
 from tasks.compute.devices import gpu_problem

@@ -1,28 +1,26 @@
-"""A three-way merge of a deployment's settings: its former defaults, its present values, and its new defaults."""
+"""The entries of prefect.yaml, and how they merge with a user's edits on the server; pure functions for ``deploy``.
+
+The merge has three sides: a deployment's former defaults, its present values, and its new defaults. A reference to a
+block is stored as written, and the worker resolves it for each run, so that no deployment holds a secret.
+"""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import fields
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from pipelines.runtime.upgrade import DROPPED_DEFAULTS
 from tasks.base.credentials import map_strings
-from tasks.base.options import IngestPolicy, RecipeRequest
 
-# Secrets in deployments. A reference to a block is stored as written, and the worker resolves it for each run.
-
+_VARIABLE = re.compile(r"\{\{ \$(\w+) }}")
+_ABSENT = object()
 _REFERENCE = re.compile(r"\{\{\s*prefect\.(blocks|variables)\.[^{}]+}}")
 _SECRET_VARIABLE = re.compile(r"(.*_)?(SECRET|TOKEN|(PG)?PASSWORD|(API|ACCESS|SECRET|ACCOUNT)_KEY|AUTH_STRING)")
 _MIN_LENGTH = 8  # of a block's value; a shorter one may be an ordinary word
-
-CLEAR_TEXT = (
-    "{} has stored the secret {} in clear text, where every user of the server can read it. Replace the secret, and "
-    "refer to a Secret block instead; see docs/clusters.md#secrets"
-)
 
 
 def without_references(job_variables: Any) -> Any:
@@ -45,31 +43,6 @@ def clear_secrets(tree: Any, known: Collection[str], path: str = "") -> Iterator
     is_named = _SECRET_VARIABLE.fullmatch(path.rpartition(".")[2]) and tree and not _REFERENCE.search(str(tree))
     if is_named or any(secret in str(tree) for secret in known if len(secret) >= _MIN_LENGTH):
         yield path
-
-
-# A three-way merge of a deployment's settings: its former defaults, its present values, and its new defaults.
-
-_VARIABLE = re.compile(r"\{\{ \$(\w+) }}")
-_ABSENT = object()
-_DROPPED_DEFAULTS: dict[str, dict[str, Any]] = {
-    "ingest-footage": {
-        "keep_recipe": True,
-        "prune": False,
-        "retry": [],
-        "max_attempts": 3,
-        "max_rejected": None,
-        "recipe": {"keyframes": True},
-    },
-    "train-amd": {"experiment": "amd_davis16"},
-    "train-imas": {"experiment": "imas_davis16"},
-}
-"""Parameters that releases up to 0.4.0 deployed, and that prefect.yaml no longer has."""
-_IGNORED_PARAMETERS = {("evaluate-model", "adapt_rate"), ("evaluate-model", "candidates")}
-
-
-def with_variables(tree: Any, variables: Mapping[str, str]) -> Any:
-    """Replace each ``{{ $NAME }}`` by its value, if ``variables`` has one."""
-    return map_strings(tree, lambda text: _VARIABLE.sub(lambda found: variables.get(found[1], found[0]), text))
 
 
 def with_edits(former: Any, present: Any, new: Any) -> Any:
@@ -99,7 +72,7 @@ def former_defaults(template: Mapping[str, Any], present: Mapping[str, Any]) -> 
     ``prefect deploy`` has filled in.
     """
     from_variables = [name for name, value in template.get("parameters", {}).items() if _VARIABLE.search(str(value))]
-    parameters = _DROPPED_DEFAULTS.get(template["name"], {}) | {
+    parameters = DROPPED_DEFAULTS.get(template["name"], {}) | {
         name: value for name, value in present["parameters"].items() if name in from_variables
     }
     stored = present.get("job_variables", {}).get("env", {})
@@ -111,25 +84,9 @@ def former_defaults(template: Mapping[str, Any], present: Mapping[str, Any]) -> 
     }
 
 
-def upgraded_parameters(name: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stored parameters of a deployment without those that its flow took up to 0.6.0.
-
-    ``ingest-footage`` also took each field of ``recipe`` and ``policy`` by its own name.
-    """
-    upgraded = {key: value for key, value in parameters.items() if (name, key) not in _IGNORED_PARAMETERS}
-    for group, kind in (("recipe", RecipeRequest), ("policy", IngestPolicy)) if name == "ingest-footage" else ():
-        flat = {each.name: upgraded.pop(each.name, None) for each in fields(kind)}
-        if given := {key: value for key, value in flat.items() if value is not None}:
-            upgraded[group] = upgraded.get(group, {}) | given
-    return upgraded
-
-
 def job_variables_of(template: Mapping[str, Any]) -> dict[str, Any]:
     """Return those of an entry of prefect.yaml."""
     return template.get("work_pool", {}).get("job_variables") or {}
-
-
-# The entries of prefect.yaml that ``pipelines.runtime.deploy`` can merge with a user's edits on the server.
 
 
 class _Strict(BaseModel):
@@ -164,7 +121,7 @@ class Entry(_Strict):
 
 def parse_entry(template: Mapping[str, Any], variables: Mapping[str, str]) -> Entry | None:
     """Return an entry, or None if it has other keys or placeholders, which only ``prefect deploy`` interprets."""
-    fields = with_variables(dict(template), variables)
+    fields = _with_variables(dict(template), variables)
     pool = without_references(fields.get("work_pool"))
     if "{{" in json.dumps({**fields, "work_pool": pool, "triggers": None}, default=str):  # events fill in the triggers
         return None
@@ -172,3 +129,8 @@ def parse_entry(template: Mapping[str, Any], variables: Mapping[str, str]) -> En
         return Entry.model_validate(fields)
     except ValidationError:
         return None
+
+
+def _with_variables(tree: Any, variables: Mapping[str, str]) -> Any:
+    """Replace each ``{{ $NAME }}`` by its value, if ``variables`` has one."""
+    return map_strings(tree, lambda text: _VARIABLE.sub(lambda found: variables.get(found[1], found[0]), text))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import os
-import sys
 import warnings
 from pathlib import Path
 
@@ -121,16 +120,8 @@ def prepare_ray_driver(settings: Settings) -> None:
         os.environ.update(local_ray_authentication())
 
 
-class _Terminal(logging.Handler):
-    """Writes plain messages to the current ``sys.stderr``, which a progress bar replaces while it is shown."""
-
-    def emit(self, record: logging.LogRecord) -> None:
-        sys.stderr.write(f"{record.getMessage()}\n")
-
-
 def show_warnings() -> None:
     """Print this project's warnings, which would otherwise be hidden along with Prefect's console log."""
+    assert logging.lastResort  # it writes to the current ``sys.stderr``, which a progress bar replaces
     for name in ("model", "tasks", "pipelines"):
-        logger = logging.getLogger(name)
-        if not any(isinstance(handler, _Terminal) for handler in logger.handlers):
-            logger.addHandler(_Terminal(logging.WARNING))
+        logging.getLogger(name).addHandler(logging.lastResort)

@@ -8,10 +8,8 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
 from typing import Any
 from uuid import UUID
 
@@ -72,9 +70,7 @@ class ConsoleProgress:
         elif time.monotonic() - self._last_line >= LINE_SECONDS:
             self._write_line()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if self._bar is not None:
             self._bar.stop()
         elif self._latest[1]:
@@ -110,13 +106,11 @@ class Progress(ConsoleProgress):
     def __call__(self, done: int, total: int, note: str = "") -> None:
         """Report that ``done`` of ``total`` units are finished."""
         super().__call__(done, total, note)
-        if time.monotonic() - self._last_artifact >= REPORT_SECONDS and self._sending.done():
+        if time.monotonic() - self._last_artifact >= REPORT_SECONDS and not self._sending.is_alive():
             self._send(100.0 * done / max(total, 1))
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        super().__exit__(kind, error, trace)
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        super().__exit__(kind)
         if kind is None:
             log_step(self._line() if self._latest[1] else f"{self._description}: done")
             wait_for(self._sending)
@@ -169,17 +163,17 @@ def _attach(table: list[dict[str, Any]], key: str, description: str) -> None:
     wait_for(report(partial(create_table_artifact, table, key=key, description=description)))
 
 
-def report(send: Callable[[], object]) -> Future[None]:
+def report(send: Callable[[], object]) -> threading.Thread:
     """Send a request to Prefect in a thread, without retries. It never fails a flow; an outage is logged once."""
-    done: Future[None] = Future()
     context = contextvars.copy_context()  # identifies the server and the flow run
-    threading.Thread(target=lambda: done.set_result(context.run(_try, send)), name="report", daemon=True).start()
-    return done
+    sending = threading.Thread(target=context.run, args=(_try, send), name="report", daemon=True)
+    sending.start()
+    return sending
 
 
-def wait_for(sending: Future[None]) -> None:
+def wait_for(sending: threading.Thread) -> None:
     """Wait for a request to finish, at most ``WAIT_SECONDS``."""
-    wait([sending], WAIT_SECONDS)
+    sending.join(WAIT_SECONDS)
 
 
 def revive_if_crashed() -> None:

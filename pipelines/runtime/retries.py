@@ -23,13 +23,11 @@ _PERMANENT = (DatasetError, FootageError, ModelNotFoundError, TrainingError, Wei
 _OUTAGE_DELAYS = (300, 600, 600, 600, 600, 600, 600)
 """Seconds between the additional retries of a deployment's run, which outlast an outage of 65 minutes."""
 
-
 MAX_RUNS = 200  # Prefect's limit per request
 
 
-def is_retryable(task: object, task_run: object, state: Any) -> bool:
+def is_retryable(error: BaseException) -> bool:
     """Return whether Prefect should retry: true unless the error is permanent and has no transient cause."""
-    error = state.result(raise_on_failure=False)
     return not isinstance(error, _PERMANENT) or is_transient(error)
 
 
@@ -47,10 +45,12 @@ def retried(*delays: float) -> _RetryOptions:
     """
 
     def should_retry(task: object, task_run: Any, state: Any) -> bool:
-        if not is_retryable(task, task_run, state):
-            return False
+        from prefect.runtime import deployment
+
         error = state.result(raise_on_failure=False)
-        if _is_unattended():  # Prefect logs the retry itself
+        if not is_retryable(error):
+            return False
+        if deployment.id is not None:  # Prefect logs the retry itself
             return task_run.run_count <= len(delays) or isinstance(error, StorageError | OSError)
         if task_run.run_count > len(delays):
             return False
@@ -62,12 +62,6 @@ def retried(*delays: float) -> _RetryOptions:
         "retry_delay_seconds": [*delays, *_OUTAGE_DELAYS],
         "retry_condition_fn": should_retry,
     }
-
-
-def _is_unattended() -> bool:
-    from prefect.runtime import deployment
-
-    return deployment.id is not None
 
 
 def unseen_sources(runs: Sequence[FlowRun], dataset: str) -> list[str]:
@@ -85,24 +79,17 @@ def unseen_sources(runs: Sequence[FlowRun], dataset: str) -> list[str]:
 def read_pending_sources(dataset: str) -> list[str]:
     """Return ``unseen_sources`` for the current deployment; an empty list outside a deployment."""
     from prefect.client.orchestration import get_client
-    from prefect.client.schemas.filters import (
-        DeploymentFilter,
-        DeploymentFilterId,
-        FlowRunFilter,
-        FlowRunFilterState,
-        FlowRunFilterStateType,
-    )
-    from prefect.client.schemas.objects import StateType
+    from prefect.client.schemas.filters import DeploymentFilter, FlowRunFilter
     from prefect.client.schemas.sorting import FlowRunSort
     from prefect.runtime import deployment
 
     if deployment.id is None:
         return []
-    ended = [StateType.COMPLETED, StateType.FAILED, StateType.CRASHED, StateType.CANCELLED]
+    ended = ["COMPLETED", "FAILED", "CRASHED", "CANCELLED"]
     with get_client(sync_client=True) as client:
         runs = client.read_flow_runs(
-            deployment_filter=DeploymentFilter(id=DeploymentFilterId(any_=[deployment.id])),
-            flow_run_filter=FlowRunFilter(state=FlowRunFilterState(type=FlowRunFilterStateType(any_=ended))),
+            deployment_filter=DeploymentFilter.model_validate({"id": {"any_": [deployment.id]}}),
+            flow_run_filter=FlowRunFilter.model_validate({"state": {"type": {"any_": ended}}}),
             sort=FlowRunSort.EXPECTED_START_TIME_DESC,
             limit=MAX_RUNS,
         )

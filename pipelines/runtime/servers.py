@@ -24,8 +24,7 @@ from urllib.parse import urlsplit
 import psutil
 
 from pipelines.runtime.password import CLIENT_VARIABLES, SERVER_VARIABLES, read_password
-from pipelines.runtime.preset import AUTO
-from pipelines.runtime.temporary_server import require_readable_database
+from pipelines.runtime.safeguards import require_readable_database
 from tasks.base.errors import ServiceError
 from tasks.base.orphans import mortal_environment
 from tasks.base.release import stamped, unstamped
@@ -34,8 +33,6 @@ from tasks.base.settings import START_SECONDS, Settings
 PREFECT_PORT = 4200  # Prefect's default
 MLFLOW_PORT = 5000  # MLflow's default
 WORK_POOL = "local-process"
-SERIAL_QUEUES = ("ingest", "retrain", "segment")  # work queues with a concurrency limit of 1, used in prefect.yaml
-SILENT_RUNS = "crash-silent-runs"  # the automation of silent_runs.yaml
 WORKER_RETRIES = "8"  # the worker stops its flow runs after 12 failed requests; this makes that 100 minutes, not 20
 TERMINATE_SECONDS = 10.0  # between SIGTERM and SIGKILL; a Prefect worker would wait for its flow runs
 _LOOPBACK = "127.0.0.1"
@@ -98,7 +95,7 @@ def up(
         wait_until_healthy(server, settings)
     api = started[0].url
     tell("deploying the flows of prefect.yaml")
-    env = {name: value for name, value in deployment_variables(settings).items() if os.environ.get(name)}
+    env = given_variables()
     env |= {"GWM_HOME": str(settings.home_path), "PREFECT_API_URL": api, CLIENT_VARIABLES["prefect"]: password}
     tell(_deploy(env, project_root))
     env["PREFECT_LOGGING_HANDLERS_CONSOLE_LEVEL"] = "INFO"
@@ -111,7 +108,7 @@ def up(
 
 
 def _without_password(password: str, settings: Settings) -> list[Server]:
-    """Return the running servers of an earlier release, and those that were started before the password changed."""
+    """Return the running servers that were started without a password, or before it changed."""
     found = records(settings)
     variables = {"worker": CLIENT_VARIABLES["prefect"], **SERVER_VARIABLES}
     return [
@@ -153,23 +150,13 @@ def down(settings: Settings) -> list[str]:
     return [name for name in ("worker", "mlflow", "prefect") if name in found and stop(found[name], settings)]
 
 
-def deployment_variables(settings: Settings) -> dict[str, str]:
-    """Return the variables that prefect.yaml uses: the footage, dataset and mask locations, and the training preset.
-
-    The locations default to folders in GWM_HOME, and each run chooses its preset.
-    """
-    defaults = {
-        "GWM_FOOTAGE": str(settings.home_path / "footage"),
-        "GWM_DATASET": str(settings.home_path / "dataset"),
-        "GWM_MASKS": str(settings.home_path / "masks"),
-        "GWM_EXPERIMENT": AUTO,
-    }
-    if "GWM_FOOTAGE" not in os.environ:
-        Path(defaults["GWM_FOOTAGE"]).mkdir(exist_ok=True)
-    values = {name: os.environ.get(name) or default for name, default in defaults.items()}
-    return {  # flow runs start in another folder, so paths must be absolute
+def given_variables() -> dict[str, str]:
+    """Return those variables of prefect.yaml that are set. Paths become absolute, because flow runs start elsewhere."""
+    names = ("GWM_FOOTAGE", "GWM_DATASET", "GWM_MASKS", "GWM_EXPERIMENT")
+    return {
         name: value if name == "GWM_EXPERIMENT" or "://" in value else str(Path(value).expanduser().absolute())
-        for name, value in values.items()
+        for name in names
+        if (value := os.environ.get(name))
     }
 
 
@@ -275,12 +262,10 @@ def answer(url: str, body: bytes | None = None, *, credentials: str = "") -> byt
 
 def port_is_free(port: int) -> bool:
     """Return whether a server could listen on this loopback port."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((_LOOPBACK, port))
-        except OSError:
-            return False
+    try:
+        socket.create_server((_LOOPBACK, port)).close()
+    except OSError:
+        return False
     return True
 
 

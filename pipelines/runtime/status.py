@@ -10,13 +10,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from prefect.client.orchestration import SyncPrefectClient, get_client
-from prefect.client.schemas.filters import (
-    FlowRunFilter,
-    FlowRunFilterEndTime,
-    FlowRunFilterState,
-    FlowRunFilterStateType,
-)
-from prefect.client.schemas.objects import FlowRun, StateType, WorkerStatus
+from prefect.client.schemas.filters import FlowRunFilter
+from prefect.client.schemas.objects import FlowRun, WorkerStatus
 from prefect.client.schemas.sorting import DeploymentSort, FlowRunSort
 from prefect.settings import PREFECT_API_URL, PREFECT_UI_URL
 
@@ -49,7 +44,7 @@ class Status:
     runs: tuple[Row, ...]
     champions: tuple[Row, ...]
     datasets: tuple[Row, ...]
-    overdue: tuple[Row, ...] = ()
+    overdue: tuple[Row, ...]
     """The deployments whose next run should have started, each with the reason."""
 
 
@@ -74,7 +69,7 @@ def read_status(settings: Settings, datasets: Sequence[str] = ()) -> Status:
     )
 
 
-def describe_deployments(client: SyncPrefectClient) -> tuple[Row, ...]:
+def _deployment_rows(client: SyncPrefectClient) -> tuple[Row, ...]:
     """Return the folders, datasets and presets that the deployments on a server use, with the deployments' names."""
     kinds = {"sources": "footage", "inputs": "footage", "dataset": "dataset", "out": "masks", "experiment": "preset"}
     users: dict[tuple[str, str], list[str]] = {}
@@ -97,11 +92,11 @@ def _read_prefect() -> tuple[Row, tuple[Row, ...], tuple[Row, ...], tuple[Row, .
             return {**server, "state": f"no answer from {PREFECT_API_URL.value()}"}, (), (), ()
         flows = {flow.id: flow.name for flow in client.read_flows()}
         waiting = _next(client)
-        runs = [_run_row(run, flows[run.flow_id]) for run in (*_running(client), *_failed(client), *waiting[:MAX_RUNS])]
+        runs = [_run_row(run, flows[run.flow_id]) for run in _running_and_failed(client) + waiting[:MAX_RUNS]]
         due = datetime.now(UTC) - _OVERDUE
         late = [run for run in waiting if run.deployment_id and (run.next_scheduled_start_time or due) < due]
         server |= {"state": "running", "page": PREFECT_UI_URL.value()}
-        return server, describe_deployments(client), tuple(runs), tuple(_overdue_row(client, run) for run in late)
+        return server, _deployment_rows(client), tuple(runs), tuple(_overdue_row(client, run) for run in late)
 
 
 def _overdue_row(client: SyncPrefectClient, run: FlowRun) -> Row:
@@ -124,7 +119,7 @@ def _obstacle(client: SyncPrefectClient, run: FlowRun) -> str:
         return f"its work queue is paused: prefect work-queue resume {queue.name} --pool {pool.name}"
     if not any(worker.status == WorkerStatus.ONLINE for worker in client.read_workers_for_work_pool(pool.name)):
         return "no worker is online: run gwm up, or restart the worker's container"
-    active = client.read_flow_runs(flow_run_filter=_in_state(StateType.RUNNING, StateType.PENDING))
+    active = client.read_flow_runs(flow_run_filter=_in_state("RUNNING", "PENDING"))
     in_queue = [each for each in active if each.work_queue_id == queue.id]
     in_pool = [each for each in active if each.work_pool_name == pool.name]
     for holders, limit in ((in_queue, queue.concurrency_limit), (in_pool, pool.concurrency_limit)):
@@ -135,27 +130,23 @@ def _obstacle(client: SyncPrefectClient, run: FlowRun) -> str:
     return "the worker has not taken it: see the worker's log"
 
 
-def _running(client: SyncPrefectClient) -> list[FlowRun]:
-    found = _in_state(StateType.RUNNING, StateType.PENDING, StateType.CANCELLING, StateType.PAUSED)
-    return client.read_flow_runs(flow_run_filter=found, sort=FlowRunSort.START_TIME_DESC, limit=MAX_RUNS)
-
-
-def _failed(client: SyncPrefectClient) -> list[FlowRun]:
-    found = _in_state(StateType.FAILED, StateType.CRASHED)
-    found.end_time = FlowRunFilterEndTime.model_validate({"after_": datetime.now(UTC) - timedelta(days=FAILED_DAYS)})
-    return client.read_flow_runs(flow_run_filter=found, sort=FlowRunSort.END_TIME_DESC, limit=MAX_RUNS)
+def _running_and_failed(client: SyncPrefectClient) -> list[FlowRun]:
+    running = _in_state("RUNNING", "PENDING", "CANCELLING", "PAUSED")
+    failed = _in_state("FAILED", "CRASHED", end_time={"after_": datetime.now(UTC) - timedelta(days=FAILED_DAYS)})
+    return [
+        *client.read_flow_runs(flow_run_filter=running, sort=FlowRunSort.START_TIME_DESC, limit=MAX_RUNS),
+        *client.read_flow_runs(flow_run_filter=failed, sort=FlowRunSort.END_TIME_DESC, limit=MAX_RUNS),
+    ]
 
 
 def _next(client: SyncPrefectClient) -> list[FlowRun]:
     """Return the next scheduled run of each deployment."""
-    found = client.read_flow_runs(
-        flow_run_filter=_in_state(StateType.SCHEDULED), sort=FlowRunSort.EXPECTED_START_TIME_ASC
-    )
+    found = client.read_flow_runs(flow_run_filter=_in_state("SCHEDULED"), sort=FlowRunSort.EXPECTED_START_TIME_ASC)
     return list({run.deployment_id: run for run in reversed(found)}.values())[::-1]
 
 
-def _in_state(*types: StateType) -> FlowRunFilter:
-    return FlowRunFilter(state=FlowRunFilterState(type=FlowRunFilterStateType(any_=list(types))))
+def _in_state(*types: str, **conditions: Any) -> FlowRunFilter:
+    return FlowRunFilter.model_validate({"state": {"type": {"any_": types}}, **conditions})
 
 
 def _run_row(run: FlowRun, flow: str) -> Row:

@@ -14,8 +14,7 @@ from prefect.flows import load_flow_from_entrypoint
 from prefect.states import Completed, Pending
 from prefect.workers.process import ProcessJobConfiguration, ProcessWorker
 
-from pipelines.runtime import servers
-from pipelines.runtime.deploy import create_pool
+from pipelines.runtime.deploy import SERIAL_QUEUES, create_pool
 from tests.architecture import ROOT
 
 FLOWS = [
@@ -62,7 +61,7 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
     assert deployment["schedules"]
     pool = deployment["work_pool"]["name"]
     queue = deployment["work_pool"]["work_queue_name"]
-    assert queue in servers.SERIAL_QUEUES
+    assert queue in SERIAL_QUEUES
     monkeypatch.chdir(ROOT)
     flow = load_flow_from_entrypoint(deployment["entrypoint"])
     with get_client(sync_client=True) as client:
@@ -84,7 +83,7 @@ def test_one_run_at_a_time_and_the_others_wait(name: str, monkeypatch: pytest.Mo
 def test_a_worker_fills_in_the_secret_that_the_guide_refers_to() -> None:
     guide = (ROOT / "docs" / "clusters.md").read_text()
     (example,) = re.findall(r"```yaml\n(job_variables:.*?)```", guide, re.DOTALL)
-    Secret(value="of the bucket").save("s3-key")
+    Secret(value="of the bucket").save("s3-key", overwrite=True)
     template = ProcessWorker.get_default_base_job_template()
     variables = yaml.safe_load(example)["job_variables"]
     made = asyncio.run(ProcessJobConfiguration.from_template_and_values(template, variables))

@@ -23,7 +23,7 @@ import requests
 from pipelines.priority import yield_cpus
 from pipelines.runtime import servers
 from pipelines.runtime.environment import prepare_environment
-from pipelines.runtime.temporary_server import require_readable_database
+from pipelines.runtime.safeguards import require_readable_database
 from tasks.base.errors import ServiceError
 from tasks.base.settings import Settings
 from tests.architecture import ROOT
@@ -96,7 +96,6 @@ def write_database(folder: Path, revision: str) -> None:
 
 
 FLOW = """
-from pipelines.priority import yield_cpus
 from pipelines.runtime.environment import load_settings, prepare_environment
 prepare_environment(load_settings())
 from prefect import flow
@@ -202,7 +201,6 @@ def test_an_exit_handler_cannot_delay_the_end_after_sigterm() -> None:
 COMMAND_IN_A_FLOW = """
 import sys, time
 import gwm.__main__
-from pipelines.priority import yield_cpus
 from pipelines.cli import app
 
 @app.command()

@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -21,10 +20,11 @@ from prefect.client.schemas.schedules import CronSchedule
 from prefect.states import Pending, Running, Scheduled
 
 from pipelines.runtime import deploy, start_worker
-from pipelines.runtime.edits import clear_secrets, former_defaults, parse_entry, upgraded_parameters, with_edits
+from pipelines.runtime.edits import clear_secrets, former_defaults, parse_entry, with_edits
 from pipelines.runtime.environment import load_settings
-from pipelines.runtime.servers import WORK_POOL, deployment_variables
+from pipelines.runtime.servers import WORK_POOL
 from pipelines.runtime.status import read_status
+from pipelines.runtime.upgrade import upgraded_parameters
 from tests.architecture import ROOT
 from tests.pipelines.test_deployments import DEPLOYMENTS
 
@@ -86,14 +86,8 @@ def client(prefect_server, monkeypatch):
                         client.delete_flow_run(run.id)
 
 
-def test_a_record_of_slugs_keeps_an_edited_schedule_and_does_not_restore_a_deleted_one():
-    record = deploy._record_of(SimpleNamespace(description=deploy._RECORD.format('{"schedules": ["a", "b"]}')))
-    present = {"a": {"cron": "own"}}
-    assert with_edits(record["schedules"], present, {"a": {"cron": "new"}, "b": {"cron": "new"}}) == present
-
-
 def test_every_shipped_entry_keeps_edits():
-    assert all(parse_entry(each, deployment_variables(load_settings())) for each in DEPLOYMENTS.values())
+    assert all(parse_entry(each, deploy.default_variables(load_settings())) for each in DEPLOYMENTS.values())
 
 
 @pytest.mark.usefixtures("prefect_server")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from pipelines.runtime.retries import is_retryable
@@ -27,5 +25,4 @@ def caused_by(error: Exception, cause: Exception) -> Exception:
     ],
 )
 def test_what_may_pass_is_worth_repeating(error: Exception, is_worth_it: bool) -> None:
-    state = SimpleNamespace(result=lambda raise_on_failure: error)
-    assert is_retryable(None, None, state) is is_worth_it
+    assert is_retryable(error) is is_worth_it

@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 from pipelines.runtime import servers
+from pipelines.runtime.deploy import default_variables
 from pipelines.runtime.password import CLIENT_VARIABLES, MLFLOW_USER, read_password
 from pipelines.runtime.preset import default_preset
 from tasks.base.errors import ServiceError, WeightsError
@@ -128,7 +129,7 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cpu_only = settings.model_copy(update={"device": "cpu"})
-    places = servers.deployment_variables(cpu_only)
+    places = default_variables(cpu_only)
     assert places["GWM_FOOTAGE"] == str(settings.home_path / "footage")
     assert (settings.home_path / "footage").is_dir()
     assert places["GWM_EXPERIMENT"] == "auto"
@@ -137,8 +138,9 @@ def test_schedules_have_defaults_that_the_environment_overrides(
     assert default_preset(cpu_only.model_copy(update={"features": "auto"})) == "gwm"
     monkeypatch.setenv("GWM_FOOTAGE", "s3://bucket/raw")
     monkeypatch.setenv("GWM_EXPERIMENT", "debug")
-    places = servers.deployment_variables(cpu_only)
-    assert (places["GWM_FOOTAGE"], places["GWM_EXPERIMENT"]) == ("s3://bucket/raw", "debug")
+    monkeypatch.setenv("GWM_MASKS", "masks")
+    given = {"GWM_FOOTAGE": "s3://bucket/raw", "GWM_MASKS": str(Path.cwd() / "masks"), "GWM_EXPERIMENT": "debug"}
+    assert servers.given_variables() == given
 
 
 def log_in(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> str:

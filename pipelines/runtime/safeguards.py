@@ -1,7 +1,12 @@
-"""Safeguards for Prefect's local database, and for the temporary server that Prefect starts when no API URL is set."""
+"""Safeguards for every process that runs a flow.
+
+They keep the secrets of URIs out of all logs and out of what Prefect stores about a run. They also protect Prefect's
+local database, and the temporary server that Prefect starts when no API URL is set.
+"""
 
 from __future__ import annotations
 
+import logging
 import os
 import secrets
 import signal
@@ -10,7 +15,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from importlib import metadata, util
 from pathlib import Path
 from types import ModuleType
@@ -20,18 +25,59 @@ import wrapt
 from pydantic import SecretStr
 
 from pipelines.runtime.password import SERVER_VARIABLES
+from tasks.base.credentials import conceal_argument, map_strings, redact, redacted_errors
 from tasks.base.errors import ServiceError
 from tasks.base.orphans import mortal_environment
 
 _SERVER_MODULE = "prefect.server.api.server"  # Prefect's client imports it only to start a temporary server
 
 
-def guard_temporary_server() -> None:
-    """Wrap the start of Prefect's temporary server. Commands that never run a flow import nothing for this."""
-    wrapt.register_post_import_hook(_wrap, _SERVER_MODULE)
+def install_safeguards() -> None:
+    """Redact log records, and wrap Prefect's modules once they are imported. This does not import Prefect."""
+    make_record = logging.getLogRecordFactory()
+    logging.setLogRecordFactory(lambda *arguments, **options: _redacted(make_record(*arguments, **options)))
+    wrapt.register_post_import_hook(_guard_flows, "prefect.flows")
+    wrapt.register_post_import_hook(_guard_states, "prefect.states")
+    wrapt.register_post_import_hook(_guard_temporary_server, _SERVER_MODULE)
 
 
-def _wrap(module: ModuleType) -> None:
+def _redacted(record: logging.LogRecord) -> logging.LogRecord:
+    """Return a record whose message and traceback have no secrets; other records keep their arguments."""
+    with suppress(TypeError, ValueError):  # arguments that do not fit the format: the handler reports them
+        if (clean := redact(message := record.getMessage())) != message:
+            record.msg = clean
+            record.args = ()
+    if isinstance(record.exc_info, tuple):
+        trace = logging.Formatter().formatException(record.exc_info)
+        if (clean := redact(trace)) != trace:
+            record.exc_info = None
+            record.exc_text = clean
+    return record
+
+
+def _guard_flows(module: ModuleType) -> None:
+    wrapt.wrap_function_wrapper(module, "Flow.serialize_parameters", _conceal_result)
+    wrapt.wrap_function_wrapper(module, "Flow.__call__", _redact_errors)
+
+
+def _guard_states(module: ModuleType) -> None:
+    wrapt.wrap_function_wrapper(module, "format_exception", _redact_result)  # the message of a failed run
+
+
+def _conceal_result(call: Callable[..., Any], _: Any, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    return map_strings(call(*arguments, **options), conceal_argument)
+
+
+def _redact_result(call: Callable[..., str], _: Any, arguments: tuple[Any, ...], options: dict[str, Any]) -> str:
+    return redact(call(*arguments, **options))
+
+
+def _redact_errors(call: Callable[..., Any], _: Any, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    with redacted_errors():
+        return call(*arguments, **options)
+
+
+def _guard_temporary_server(module: ModuleType) -> None:
     wrapt.wrap_function_wrapper(module, "SubprocessASGIServer.start", _start)
     wrapt.wrap_function_wrapper(module, "SubprocessASGIServer._run_uvicorn_command", _run_guarded)
 
