@@ -32,7 +32,7 @@ from tasks.evaluation.mot import parse_boxes
 from tasks.training.data.teachers import teacher_key
 from tasks.training.detector import flow, labels, tracks
 from tasks.training.detector.rounds import DetectorRounds
-from tasks.training.driver.run import TrainingRun
+from tasks.training.state.job import TrainingRun
 from tests.shared import SHARED
 
 _PRESET = "detector"

@@ -32,13 +32,13 @@ from tasks.training.driver.continuation import (
     cpu_batch_size,
     hold_out,
     inherited_overrides,
-    legacy_size_overrides,
     stored_gap_overrides,
 )
-from tasks.training.driver.run import TrainingRun, generated_id, pin_datasets
 from tasks.training.driver.train import with_weight_hashes
+from tasks.training.driver.upgrade import unfinished_gpu_size, unfinished_steps
 from tasks.training.plans import plan_training
-from tasks.training.state.interrupted import Pins, interrupted_pins, recorded_pins, unfinished_steps
+from tasks.training.state.interrupted import Pins, interrupted_pins, recorded_pins
+from tasks.training.state.job import TrainingRun, generated_id, pin_datasets
 from tasks.training.state.run_folder import Training, config_as_started
 
 _Override = TypeVar("_Override", bound=str | Override)
@@ -53,21 +53,6 @@ _SHARED = ("teacher.preset", "teacher.max_frames", "data.held_out_percent", "dat
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
 """Names that MLflow accepts: slashes and colons are part of its references, and quotes break its search queries."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class ResolvedRun(TrainingRun):
-    """A run with its plan and its final settings, and what becomes of its model."""
-
-    register_as: str | None = None
-    workers: int | None = None
-    """Replaces ``GWM_TRAIN_WORKERS``."""
-    is_retraining: bool = False
-    """Only a retraining challenges a trained champion."""
-    wants_best_masks: bool = False
-    """Whether the user expects no worse masks than without a model."""
-    rival: ResolvedRun | None = None
-    """The detector that a default training trains after its head, on the same sample."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -91,7 +76,7 @@ class Choice:
         return resolve_experiment(self.preset, overrides)
 
 
-def resolve(request: TrainingRequest, settings: Settings) -> ResolvedRun:
+def resolve(request: TrainingRequest, settings: Settings) -> TrainingRun:
     """Make every open choice: the preset, its settings, the initial model, the dataset versions and the sample."""
     pins = pin_datasets(request.datasets)
     choices = _candidates(request, settings)
@@ -103,7 +88,7 @@ def resolve(request: TrainingRequest, settings: Settings) -> ResolvedRun:
         )
         pins = resumed_pins(request, pins, next(filter(None, started), ()))
     run, *rivals = (run_on(pins) for run_on in runs_on)
-    return replace(run, rival=rivals[0], has_rival=True) if rivals else run
+    return replace(run, rival=rivals[0]) if rivals else run
 
 
 def _candidates(request: TrainingRequest, settings: Settings) -> list[Choice]:
@@ -123,7 +108,7 @@ def _candidates(request: TrainingRequest, settings: Settings) -> list[Choice]:
     return [head, replace(detector, overrides=(Override("method.learns_from_head", True), *detector.overrides))]
 
 
-def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings, pins: Pins) -> ResolvedRun:
+def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings, pins: Pins) -> TrainingRun:
     """Return the run of a request on these dataset versions. One that was started under its id keeps its settings."""
     overrides = choice.overrides
     name = request.training_id
@@ -142,7 +127,7 @@ def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings
             config = started
             sample = _sample(started, pins)
         stages = with_weight_hashes(config, settings).stages()
-    return ResolvedRun(
+    return TrainingRun(
         stages=stages,
         datasets=pins,
         initial_model=choice.initial_model,
@@ -166,10 +151,10 @@ def _fitted_to_footage(
     wanted = Training(
         experiment=config.stages()[0], datasets=pins, initial_model=initial and absolute_reference(initial)
     )
-    overrides = (*stored_gap_overrides(config, pins), *legacy_size_overrides(wanted, settings.runs_root), *overrides)
+    overrides = (*stored_gap_overrides(config, pins), *unfinished_gpu_size(wanted, settings.runs_root), *overrides)
     config = choice.config(*overrides)
     if config.teacher.steps_per_keyframe:
-        num_steps = unfinished_steps(settings.runs_root, wanted) or plan_training(config, sample).num_steps(pins)
+        num_steps = unfinished_steps(wanted, settings.runs_root) or plan_training(config, sample).num_steps(pins)
         config = choice.config(Override("optimisation.num_steps", num_steps), *overrides)
     return config, sample
 

@@ -35,8 +35,7 @@ from tasks.ingest.recipes import is_camera_sample
 from tasks.promotion.ledger import delete_rejected_versions, last_judged_version, new_share, read_decisions
 from tasks.registry.bundled import REALTIME
 from tasks.registry.versions import camera_model_name
-from tasks.training.state.lock import one_at_a_time
-from tasks.training.state.run_folder import TakenOverError, discard_idle_trainings, discard_training
+from tasks.training.state.run_folder import TakenOverError, discard_idle_trainings, discard_training, one_at_a_time
 
 ABANDONED_AFTER = timedelta(days=1)
 

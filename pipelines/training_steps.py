@@ -16,7 +16,7 @@ from prefect.events import emit_event
 
 from pipelines.evaluate import find_model, score_sequences
 from pipelines.request import TrainingRequest
-from pipelines.resolve import ResolvedRun, require_model_name, resolve
+from pipelines.resolve import require_model_name, resolve
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.progress import Progress, log_step
 from pipelines.runtime.retries import retried
@@ -35,11 +35,10 @@ from tasks.registry.registry import find_damage
 from tasks.registry.runs import open_run
 from tasks.registry.versions import CHAMPION, find_alias, find_version, is_no_model
 from tasks.training.data.sources import pin_dataset
-from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import TrainingResult, registered, train_stages
-from tasks.training.state.lock import one_at_a_time
+from tasks.training.state.job import TrainingRun, generated_id
 from tasks.training.state.mlflow import adopt_curves
-from tasks.training.state.run_folder import TrainingProgress
+from tasks.training.state.run_folder import TrainingProgress, one_at_a_time
 
 
 @dataclass(frozen=True)
@@ -61,7 +60,7 @@ class TrainingOutcome:
 
 
 @task(**retried(2, 10))
-def resolve_request(request: TrainingRequest) -> ResolvedRun:
+def resolve_request(request: TrainingRequest) -> TrainingRun:
     """Resolve the request once, so that retries train on the same data."""
     require_model_name(request.register_as)
     run = resolve(request, load_settings())
@@ -73,14 +72,14 @@ def resolve_request(request: TrainingRequest) -> ResolvedRun:
     return run
 
 
-def exclusive(run: ResolvedRun) -> AbstractContextManager[bool]:
+def exclusive(run: TrainingRun) -> AbstractContextManager[bool]:
     """Wait for a process that runs the same training, whose stored results the steps then find."""
     name = run.training_id or generated_id(run.stages[0], run.datasets, run.initial_model)
     return one_at_a_time(name, f"process with the training {name}", load_settings())
 
 
 @task(**retried(5, 60))
-def label_footage(run: ResolvedRun) -> Labels:
+def label_footage(run: TrainingRun) -> Labels:
     """Let Ray actors run the teacher and cache the keyframes that the dataset still lacks."""
     plan = run.plan
     if warning := plan.warning(run.datasets):
@@ -93,23 +92,21 @@ def label_footage(run: ResolvedRun) -> Labels:
     return Labels(warning)
 
 
-def train_models(run: ResolvedRun, labels: Labels) -> TrainingResult:
+def train_models(run: TrainingRun, labels: Labels) -> TrainingResult:
     """Train the run's model. A default training also trains a detector, and registers only the better of both."""
     model = train_model(run, wait_for=[labels])
     return choose_better(run, model, train_detector(run, model)) if run.rival else model
 
 
 @task(**retried(5, 60))
-def train_model(run: ResolvedRun) -> TrainingResult:
+def train_model(run: TrainingRun) -> TrainingResult:
     """Train to the end on Ray Train, from the last checkpoint if there is one, and log the model to MLflow.
 
     A retraining needs its challenger in the registry, so an unreachable MLflow raises StorageError for a retry.
     """
-    settings = load_settings().model_copy(update={} if run.workers is None else {"train_workers": run.workers})
     verb = "refine" if run.stages[0].refinement.enabled else "train"
-    name = None if run.rival else run.register_as
     with Progress(f"{verb} {run.stages[0].name}", key="train-detector" if run.host_id else verb) as progress:
-        model = train_stages(run, settings, name, lambda now: progress(now.step, now.num_steps, _note(now)))
+        model = train_stages(run, load_settings(), lambda now: progress(now.step, now.num_steps, _note(now)))
     if model.unsent and run.is_retraining:
         raise StorageError(model.unsent)
     if model.unsent:
@@ -121,7 +118,7 @@ def train_model(run: ResolvedRun) -> TrainingResult:
 
 
 @task(**retried(5, 60))
-def train_detector(run: ResolvedRun, head: TrainingResult) -> TrainingResult | None:
+def train_detector(run: TrainingRun, head: TrainingResult) -> TrainingResult | None:
     """Train the second model of a default training, in the MLflow run of the first; None if it has no labels."""
     assert run.rival
     with Progress("label with the head", key="head-labels") as progress:
@@ -134,7 +131,7 @@ def train_detector(run: ResolvedRun, head: TrainingResult) -> TrainingResult | N
 
 
 @task(**retried(5, 60))
-def choose_better(run: ResolvedRun, head: TrainingResult, detector: TrainingResult | None) -> TrainingResult:
+def choose_better(run: TrainingRun, head: TrainingResult, detector: TrainingResult | None) -> TrainingResult:
     """Let the gate compare both models without labels, and register the one that it prefers."""
     settings = load_settings()
     choice = ModelChoice(head, "the head on DINOv2, because no object is verified for a detector")
@@ -169,7 +166,7 @@ def benchmark_j(reference: str, benchmark: str, root: str) -> dict[str, float]:
 
 @task(**retried(5, 60))
 def compare_with_baseline(
-    run: ResolvedRun, model: TrainingResult, scored: TrainingOutcome | None = None
+    run: TrainingRun, model: TrainingResult, scored: TrainingOutcome | None = None
 ) -> TrainingOutcome:
     """Compare the model with what the user would otherwise run, without labels, and write its page.
 
@@ -194,14 +191,14 @@ def compare_with_baseline(
 
 
 @task(**retried(2, 10))
-def decide_promotion(run: ResolvedRun, model: TrainingResult, comparison: TrainingOutcome) -> DecisionRecord | None:
+def decide_promotion(run: TrainingRun, model: TrainingResult, comparison: TrainingOutcome) -> DecisionRecord | None:
     """Apply the gate to a registered model. Beside a trained champion, only a retraining gets a decision."""
     evidence = comparison.verdict.evidence if comparison.verdict else None
     return apply_decision(run, model.reference, comparison.champion, evidence) if model.reference else None
 
 
 def apply_decision(
-    run: ResolvedRun, challenger: str, champion: str | None, evidence: Evidence | None
+    run: TrainingRun, challenger: str, champion: str | None, evidence: Evidence | None
 ) -> DecisionRecord | None:
     """Record the decision, move the aliases, and emit its event."""
     settings = load_settings()

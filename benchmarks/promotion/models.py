@@ -26,8 +26,8 @@ from tasks.prediction.spec import PredictorSpec
 from tasks.storage.location import location
 from tasks.training.data.teachers import teacher_key
 from tasks.training.detector.labels import teacher_ids
-from tasks.training.driver.run import TrainingRun
 from tasks.training.driver.train import train_stages
+from tasks.training.state.job import TrainingRun
 
 TEACHER = "default"
 TRAININGS = {

@@ -26,7 +26,7 @@ from tasks.evaluation.evaluate import describe_model
 from tasks.evaluation.job import ClusteringBaseline
 from tasks.experiment.config import ExperimentConfig
 from tasks.storage.location import Location
-from tasks.training.driver.run import generated_id
+from tasks.training.state.job import generated_id
 from tasks.weights.features import MergingFeatures
 
 GWM_PROCEDURE = (

@@ -182,10 +182,12 @@ class ExperimentConfig(_Frozen):
         )
         return first, self.model_copy(update={"refinement": by_crf}), self
 
-    def second_stage(self) -> ExperimentConfig:
-        """Return the config for a refinement stage: fewer steps, a lower learning rate and no warm-up."""
+    def as_trained(self) -> ExperimentConfig:
+        """Return what the loop of a stage runs. A refinement has fewer steps, a lower learning rate and no warm-up."""
         first = self.optimisation
         refinement = self.refinement
+        if not refinement.enabled:
+            return self
         changes = {
             "num_steps": max(1, round(refinement.step_share * first.num_steps)),
             "learning_rate": refinement.rate_share * first.learning_rate,

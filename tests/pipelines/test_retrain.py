@@ -29,8 +29,8 @@ from tasks.promotion.ledger import apply_decision, promote, read_decisions
 from tasks.promotion.record import DecisionRecord
 from tasks.registry.runs import open_run
 from tasks.registry.versions import find_alias, find_version
-from tasks.training.driver.run import TrainingRun
 from tasks.training.driver.train import _TRAINING_ID
+from tasks.training.state.job import TrainingRun
 from tests.architecture import ROOT
 from tests.tasks.support.local_server import LocalServer, local_server
 from tests.tasks.support.tiny_models import saved_model

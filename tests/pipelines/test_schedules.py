@@ -19,8 +19,8 @@ from tasks.dataset.snapshot import DatasetPin
 from tasks.experiment.config import available_presets, load_experiment
 from tasks.footage.discovery import discover
 from tasks.storage.location import location
-from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import train
+from tasks.training.state.job import generated_id
 from tasks.training.state.run_folder import RunFolder, Training, TrainingProgress
 from tasks.weights.catalogue import NAMED_WEIGHTS
 from tests.pipelines.test_retrain import decision_on

@@ -26,6 +26,8 @@ from tasks.training.data.sampling import SampleKey, batch_for, plan_sampling
 
 Sample = dict[str, Tensor]
 
+_RENEW_SECONDS = 3600
+
 
 class SampleMaker(Protocol):
     """A method, or its training wrapper, which turns frame pairs into samples."""
@@ -182,11 +184,6 @@ def mirrored(pair: FramePair) -> FramePair:
         pseudo_label=pair.pseudo_label.flip(-1),
         tokens=pair.tokens.flip(1),
     )
-
-
-# Streams the keyframe cache as a source of frame pairs.
-
-_RENEW_SECONDS = 3600
 
 
 class KeyframeReader:

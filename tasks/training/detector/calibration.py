@@ -106,9 +106,6 @@ def matches_teacher(scores: Sequence[WindowScores], threshold: float) -> bool:
     return bool(gains.mean() - radius > -_TOLERANCE)
 
 
-# Stores in a detector what its footage looks like, so that it is used only where it is known to work.
-
-
 def remember_field(detector: Detector, windows: Sequence[Window]) -> None:
     """Describe frames of the windows by their colours and textures, and by DINOv2 unless that is switched off.
 

@@ -70,7 +70,7 @@ def nodes_with_unusable_gpus(nodes: Nodes, settings: Settings) -> list[str]:
 
 def inputs_of(job: TrainingJob) -> list[SharedPath]:
     """Return the local paths that workers read."""
-    return [path for pin in job.datasets for path in read_paths("the dataset", [pin.uri])]
+    return [path for pin in job.run.datasets for path in read_paths("the dataset", [pin.uri])]
 
 
 def check_paths(nodes: Sequence[str], paths: Sequence[SharedPath], settings: Settings) -> None:

@@ -7,13 +7,14 @@ Checkpoints are this project's (``state/``), not Ray's: each worker resumes from
 from __future__ import annotations
 
 import logging
+import math
 import signal
 import sys
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 import ray
@@ -34,9 +35,9 @@ from tasks.training.driver.nodes import (
     inputs_of,
     nodes_with_unusable_gpus,
 )
-from tasks.training.loop.loop import ProgressCallback, WorkerContext, training_loop
+from tasks.training.loop.loop import WorkerContext, training_loop
 from tasks.training.state.job import TrainingJob
-from tasks.training.state.run_folder import ProgressWatcher, RunFolder, TrainingProgress
+from tasks.training.state.run_folder import ProgressCallback, RunFolder, TrainingProgress, known_fields
 
 logger = logging.getLogger(__name__)
 
@@ -75,7 +76,7 @@ def train_worker(config: dict[str, Any]) -> str | None:
     job: TrainingJob = config["job"]
     if unseen := _unseen_by_any_worker(config["paths"]):
         return unseen
-    if job.run.failure_of(job.attempt) is not None:
+    if job.folder.failure_of(job.attempt) is not None:
         return None
     context = ray.train.get_context()
     worker = WorkerContext(
@@ -85,9 +86,9 @@ def train_worker(config: dict[str, Any]) -> str | None:
         local_world_size=context.get_local_world_size(),
     )
     try:
-        training_loop(job, worker, ProgressWriter(job.run) if worker.rank == 0 else None)
+        training_loop(job, worker, _progress_writer(job.folder))
     except GwmError as error:
-        job.run.record_failure(job.attempt, error)
+        job.folder.record_failure(job.attempt, error)
         if worker.world_size > 1:
             raise
     return None
@@ -106,23 +107,44 @@ def _unseen_by_any_worker(paths: Sequence[SharedPath]) -> str | None:
     return next(filter(None, messages), None)
 
 
-class ProgressWriter:
-    """Writes progress to the run's folder for the driver to read, at most once a second and at the end."""
+def _progress_writer(folder: RunFolder) -> ProgressCallback:
+    """Return what writes progress to the run's folder for the driver, at most once a second and at the end."""
+    written = -math.inf
 
-    def __init__(self, run: RunFolder) -> None:
-        self._run = run
-        self._written = float("-inf")
-
-    def __call__(self, progress: TrainingProgress) -> None:
-        """Write ``progress`` unless the last one is too recent."""
-        now = time.monotonic()
-        if now - self._written >= _PROGRESS_EVERY_SECONDS or progress.step == progress.num_steps:
+    def write(progress: TrainingProgress) -> None:
+        nonlocal written
+        if time.monotonic() - written >= _PROGRESS_EVERY_SECONDS or progress.step == progress.num_steps:
             with suppress(StorageError):  # the next report may succeed
-                self._run.write_progress(progress)
-            self._written = now
+                folder.write("progress", asdict(progress))
+            written = time.monotonic()
+
+    return write
 
 
-def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
+@contextmanager
+def watching_progress(folder: RunFolder, on_progress: ProgressCallback) -> Iterator[None]:
+    """Pass the reports that the workers write during the block to ``on_progress``, from a thread."""
+    ended = threading.Event()
+
+    def watch(seen: dict[str, Any] | None) -> None:
+        is_last = False
+        while not is_last:
+            is_last = ended.wait(_PROGRESS_EVERY_SECONDS)
+            with suppress(StorageError):  # the next poll may succeed
+                if (report := folder.read("progress")) and report != seen:
+                    seen = report
+                    on_progress(known_fields(TrainingProgress, report))
+
+    thread = threading.Thread(target=watch, args=(folder.read("progress"),), name="progress", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
+def train_on_ray(job: TrainingJob, on_progress: ProgressCallback) -> None:
     """Train on the workers that the settings ask for; Ray must be running.
 
     Returns when the workers have ended, also after an error that they recorded in the run's folder.
@@ -136,7 +158,7 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
     if settings.ray_address and settings.device != "cpu":
         _wait_for_gpus(settings, gpu_batch_size)
     nodes = read_nodes()
-    if settings.ray_address and job.initial_model:
+    if settings.ray_address and job.run.initial_model:
         with suppress(GwmError):  # a training that resumes may not need it; otherwise the workers report the error
             job = replace(job, initial_files=job.read_initial_model())
     unusable = nodes_with_unusable_gpus(nodes, settings)
@@ -152,7 +174,7 @@ def train_on_ray(job: TrainingJob, on_progress: ProgressCallback | None) -> None
         gpu_batch_size=gpu_batch_size,
         free=free_units(nodes, read_claims(pending=False)),
     )
-    with marked_folders({"the run folder (GWM_RUNS_URI)": job.run_uri}) as marked:
+    with marked_folders({"the run folder (GWM_RUNS_URI)": job.folder.root.uri}) as marked:
         paths = [*marked, *inputs_of(job)]
         if settings.ray_address:
             unit, excluded = ("GPU", unusable) if scaling.use_gpu else ("CPU", [])
@@ -171,9 +193,7 @@ def _wait_for_gpus(settings: Settings, batch_size: int) -> None:
         gather_gpus(count, _GATHER_SECONDS)
 
 
-def _fit(
-    job: TrainingJob, scaling: ScalingConfig, paths: Sequence[SharedPath], on_progress: ProgressCallback | None
-) -> None:
+def _fit(job: TrainingJob, scaling: ScalingConfig, paths: Sequence[SharedPath], on_progress: ProgressCallback) -> None:
     trainer = ray.train.torch.TorchTrainer(
         train_worker,
         train_loop_config={"job": job, "paths": paths},
@@ -181,14 +201,14 @@ def _fit(
         run_config=RunConfig(
             # A new name for each attempt; otherwise Ray would resume from its own state instead of our checkpoint.
             name=job.attempt,
-            storage_filesystem=job.run.root.filesystem,
-            storage_path=(job.run.root / "ray_train").path,
+            storage_filesystem=job.folder.root.filesystem,
+            storage_path=(job.folder.root / "ray_train").path,
             failure_config=FailureConfig(max_failures=MAX_WORKER_FAILURES),
             worker_runtime_env={"env_vars": _MALLOC_ENVIRONMENT},
         ),
     )
     try:
-        with ProgressWatcher(job.run, on_progress), _own_interrupt_handler(), explained_waits(TRAINING):
+        with watching_progress(job.folder, on_progress), _own_interrupt_handler(), explained_waits(TRAINING):
             unseen = trainer.fit().return_value
     except ray.train.TrainingFailedError as error:
         raise TrainingError(
@@ -196,7 +216,7 @@ def _fit(
             f"{_last_line(error)}. The checkpoints are kept: remove the cause and run the same command to continue"
         ) from error
     finally:
-        (job.run.root / "ray_train" / job.attempt).delete()
+        (job.folder.root / "ray_train" / job.attempt).delete()
     if unseen:
         raise ConfigError(unseen)
 

@@ -29,20 +29,19 @@ from tasks.registry.versions import RIVAL
 from tasks.storage.location import Location, location, prove_writable
 from tasks.training.data.loader import require_flow
 from tasks.training.data.teachers import pinned_teacher
-from tasks.training.driver.run import TrainingRun, generated_id, pin_datasets
-from tasks.training.loop.loop import ProgressCallback, WorkerContext, training_loop
+from tasks.training.loop.loop import WorkerContext, training_loop
 from tasks.training.loop.roles import find_roles
 from tasks.training.plans import TrainingPlan, plan_training
 from tasks.training.state.checkpoint import Checkpoint, discard_damaged_checkpoints, latest_checkpoint
-from tasks.training.state.job import TrainingJob
-from tasks.training.state.mlflow import open_mlflow_run, report_with_retries, send_pictures, with_mlflow_run
+from tasks.training.state.job import TrainingJob, TrainingRun, generated_id, pin_datasets
+from tasks.training.state.mlflow import open_mlflow_run, retrying_mlflow, send_pictures, with_mlflow_run
 from tasks.training.state.preemption import checkpoint_before_sigterm
 from tasks.training.state.run_folder import (
     SECOND_STAGE,
+    ProgressCallback,
     RunFolder,
     TakenOverError,
     Training,
-    TrainingProgress,
     find_run_folder,
     known_fields,
 )
@@ -102,7 +101,7 @@ def train(
     training_id: str | None = None,
     initial_model: str | None = None,
     register_as: str | None = None,
-    on_progress: ProgressCallback | None = None,
+    on_progress: ProgressCallback = lambda progress: None,
 ) -> TrainingResult:
     """Train ``experiment`` on a version of a dataset (the latest for None), resuming a run that was started before.
 
@@ -122,80 +121,73 @@ def train(
     """
     stages = with_weight_hashes(experiment, settings).stages()
     pins = pin_datasets([(dataset_uri, version), *joint])
-    run = TrainingRun(stages=stages, datasets=pins, training_id=training_id, initial_model=initial_model)
-    return train_stages(run, settings, register_as, on_progress)
+    run = TrainingRun(
+        stages=stages, datasets=pins, training_id=training_id, initial_model=initial_model, register_as=register_as
+    )
+    return train_stages(run, settings, on_progress)
 
 
 def train_stages(
-    run: TrainingRun, settings: Settings, register_as: str | None = None, on_progress: ProgressCallback | None = None
+    run: TrainingRun, settings: Settings, on_progress: ProgressCallback = lambda progress: None
 ) -> TrainingResult:
-    """Train each stage from the model of the one before it, and return the last result."""
-    steps = [_as_trained(stage).optimisation.num_steps for stage in run.stages]
+    """Train each stage from the model of the one before it, and return the last result.
+
+    A stage that was started before is resumed, and one that has finished is reused. ``on_progress`` is called about
+    once a second.
+
+    Raises:
+        DatasetError, ConfigError, StorageError, ModelNotFoundError: for bad input, before training starts.
+        TrainingError: if training diverges or its workers die too often.
+    """
+    if run.workers is not None:
+        settings = settings.model_copy(update={"train_workers": run.workers})
+    steps = [stage.as_trained().optimisation.num_steps for stage in run.stages]
     first_id = run.training_id
     if first_id and len(run.stages) > 1:
         first_id = first_id.partition(SECOND_STAGE)[0]
+    model = run.initial_model
     for number, stage in enumerate(run.stages):
         is_refinement = stage.refinement.enabled
-        name = f"{first_id}{SECOND_STAGE}{stage.fingerprint()}" if first_id and is_refinement else first_id
-        progress = _overall_progress(on_progress, sum(steps[:number]), sum(steps)) if len(steps) > 1 else on_progress
-        register = register_as if number + 1 == len(steps) else None
-        result = _train_stage(stage, replace(run, training_id=name), settings, register, progress)
+        part = replace(
+            run,
+            stages=(stage,),
+            initial_model=model and absolute_reference(model),
+            training_id=f"{first_id}{SECOND_STAGE}{stage.fingerprint()}" if first_id and is_refinement else first_id,
+            register_as=run.register_as if number + 1 == len(steps) and not run.rival else None,
+        )
+        result = _train_stage(part, settings, _overall_progress(on_progress, sum(steps[:number]), sum(steps)))
         first_id = first_id if is_refinement else result.training_id
-        run = replace(run, initial_model=result.model_uri)
+        model = result.model_uri
     return result
 
 
-def _as_trained(stage: ExperimentConfig) -> ExperimentConfig:
-    return stage.second_stage() if stage.refinement.enabled else stage
-
-
-def _train_stage(
-    experiment: ExperimentConfig,
-    inputs: TrainingRun,
-    settings: Settings,
-    register_as: str | None,
-    on_progress: ProgressCallback | None,
-) -> TrainingResult:
-    pins = inputs.datasets
-    initial_model = inputs.initial_model and absolute_reference(inputs.initial_model)
-    name = inputs.training_id or generated_id(experiment, pins, initial_model)
+def _train_stage(run: TrainingRun, settings: Settings, on_progress: ProgressCallback) -> TrainingResult:
+    name = run.training_id or generated_id(run.stages[0], run.datasets, run.initial_model)
     if not _TRAINING_ID.match(name):
         raise ConfigError(f"training id {name!r}: expected letters, digits, '_', '-' and '.', 128 at most")
-    wanted = Training(experiment=experiment, datasets=tuple(pins), initial_model=initial_model)
-    run = find_run_folder(settings.runs_root, name, wanted)
-    prove_writable(run.root)
-    name = run.root.name
-    experiment = run.agree(wanted).experiment
-    finished = run.read("result")
-    is_emptied = not (run.model.exists() or run.checkpoints.exists())  # to free space, since MLflow has the model
-    if finished is not None and (is_emptied or _is_whole(run.model)):
-        result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": run.model.uri})
+    wanted = Training(experiment=run.stages[0], datasets=run.datasets, initial_model=run.initial_model)
+    folder = find_run_folder(settings.runs_root, name, wanted)
+    prove_writable(folder.root)
+    run = replace(run, stages=(folder.agree(wanted).experiment,))
+    finished = folder.read("result")
+    is_emptied = not (folder.model.exists() or folder.checkpoints.exists())  # to free space, since MLflow has the model
+    if finished is not None and (is_emptied or _is_whole(folder.model)):
+        result = known_fields(TrainingResult, {**finished, "already_finished": True, "model_uri": folder.model.uri})
         if not is_emptied and result.run_id and result.logged_model and find_damage(result.logged_model, settings):
             record = open_run(settings, result.run_id)
-            log_model(record.part_of_run(RIVAL) if inputs.host_id else record, run.model)
-        return registered(result, settings, register_as)
-    job = with_mlflow_run(
-        TrainingJob(
-            training_id=name,
-            attempt=uuid.uuid4().hex,
-            run_uri=run.root.uri,
-            experiment=_as_trained(experiment),
-            recorded=experiment,
-            datasets=tuple(pins),
-            initial_model=initial_model,
-            mlflow_run_id=None,
-            settings=settings,
-            sample=inputs.sample,
-            cpu_batch_size=inputs.cpu_batch_size,
-            has_rival=inputs.has_rival,
-            host_id=inputs.host_id,
-            head_labels=inputs.head_labels,
-        )
-    )
+            log_model(record.part_of_run(RIVAL) if run.host_id else record, folder.model)
+        return registered(result, settings, run.register_as)
+    job = with_mlflow_run(TrainingJob(run=run, folder=folder, attempt=uuid.uuid4().hex, settings=settings))
     with _failure_recorded(job):
         result = _train(job, on_progress)
-    reported = report_with_retries(run, lambda: registered(_log_result(job, result), settings, register_as))
-    return replace(result, unsent=reported) if isinstance(reported, str) else reported
+    try:
+        return retrying_mlflow()(lambda: registered(_log_result(job, result), settings, run.register_as))
+    except (StorageError, ConfigError) as error:
+        unsent = (
+            f"the training is finished, but its upload to MLflow is incomplete: {error}. The model, metrics and "
+            f"images are kept in {folder.root.uri}; run the same command again to send them"
+        )
+        return replace(result, unsent=unsent)
 
 
 def _is_whole(model: Location) -> bool:
@@ -214,23 +206,16 @@ def with_weight_hashes(experiment: ExperimentConfig, settings: Settings) -> Expe
     return experiment.model_copy(update={"method": method})
 
 
-def _overall_progress(on_progress: ProgressCallback | None, done: int, num_steps: int) -> ProgressCallback | None:
+def _overall_progress(on_progress: ProgressCallback, done: int, num_steps: int) -> ProgressCallback:
     """Wrap ``on_progress`` to count over all stages: ``done`` steps precede this stage, of ``num_steps`` in total."""
-    if on_progress is None:
-        return None
-
-    def tell(now: TrainingProgress) -> None:
-        step = done + now.step
-        on_progress(replace(now, step=step, num_steps=num_steps, eta_seconds=(num_steps - step) / now.steps_per_second))
-
-    return tell
+    return lambda now: on_progress(replace(now, step=done + now.step, num_steps=num_steps))
 
 
-def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingResult:
+def _train(job: TrainingJob, on_progress: ProgressCallback) -> TrainingResult:
     """Train to the end and publish the model in the run's folder."""
-    job.run.claim(job.attempt)
-    discard_damaged_checkpoints(job.run.checkpoints)
-    before = latest_checkpoint(job.run.checkpoints)
+    job.folder.claim(job.attempt)
+    discard_damaged_checkpoints(job.folder.checkpoints)
+    before = latest_checkpoint(job.folder.checkpoints)
     num_steps = job.experiment.optimisation.num_steps
     if before is None or before.step < num_steps:
         _launch(job, on_progress)
@@ -239,13 +224,13 @@ def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingRe
     return TrainingResult(
         training_id=job.training_id,
         run_id=job.mlflow_run_id,
-        model_uri=job.run.model.uri,
+        model_uri=job.folder.model.uri,
         logged_model=None,
         num_steps=num_steps,
         metrics=last.state["latest"],
-        dataset_uri=job.datasets[0].uri,
-        dataset_version=job.datasets[0].version,
-        joint_datasets=[str(pin) for pin in job.datasets[1:]],
+        dataset_uri=job.run.datasets[0].uri,
+        dataset_version=job.run.datasets[0].version,
+        joint_datasets=[str(pin) for pin in job.run.datasets[1:]],
         resumed_from_step=before.step if before else 0,
     )
 
@@ -253,13 +238,13 @@ def _train(job: TrainingJob, on_progress: ProgressCallback | None) -> TrainingRe
 def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
     """Upload what MLflow does not have yet, then write ``result.json``, which marks the run as complete."""
     record = open_mlflow_run(job)
-    send_pictures(job.run, record)
+    send_pictures(job.folder, record)
     record.send(PendingPoints.from_json(job.last_checkpoint().state["outbox"]).points)
-    logged_model = log_model(record, job.run.model)
-    record.set_tags({"gwm.weights_sha256": read_description(job.run.model)["weights_sha256"]})
+    logged_model = log_model(record, job.folder.model)
+    record.set_tags({"gwm.weights_sha256": read_description(job.folder.model)["weights_sha256"]})
     record.set_status("FINISHED")
     logged = replace(result, run_id=record.run_id, logged_model=logged_model)
-    job.run.write("result", vars(logged))
+    job.folder.write("result", vars(logged))
     return logged
 
 
@@ -271,12 +256,12 @@ def trains_in_process(plan: TrainingPlan, settings: Settings) -> bool:
     return is_brief and not settings.ray_address and select_device(settings) == "cpu"
 
 
-def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
+def _launch(job: TrainingJob, on_progress: ProgressCallback) -> None:
     """Run the training loop in this process, or on as many Ray workers as the settings ask for."""
-    plan = plan_training(job.experiment, job.sample)
+    plan = plan_training(job.experiment, job.run.sample)
     if "flow" in (reads := build_method(job.experiment.method).reads):  # before a cluster starts any worker
-        require_flow(plan.pairs(job.datasets), reads, job.experiment.data)
-    before_sigterm = checkpoint_before_sigterm(job.run, job.attempt, job.settings.train_stop_seconds)
+        require_flow(plan.pairs(job.run.datasets), reads, job.experiment.data)
+    before_sigterm = checkpoint_before_sigterm(job.folder, job.attempt, job.settings.train_stop_seconds)
     if trains_in_process(plan, job.settings):
         with before_sigterm:
             training_loop(job, WorkerContext(device=torch.device(select_device(job.settings))), on_progress)
@@ -290,7 +275,7 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback | None) -> None:
 
 def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
     """Make the last checkpoint the run's model and add the roles of its segments, unless an earlier attempt did."""
-    if not _is_whole(job.run.model):
+    if not _is_whole(job.folder.model):
         device = select_device(job.settings)
         method = load_model(last.folder, device=device).method
         if method.foreground:
@@ -299,8 +284,8 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
             counted = count_roles(method.num_segments, [(method.num_segments - 1,)])
             roles = replace(counted, object_segment=method.num_segments - 1, rule="fixed", is_stable=True)
         else:
-            roles = find_roles(method, job.datasets, job.experiment.data, device=device)
-        publish_copy(last.folder, job.run.model, roles)
+            roles = find_roles(method, job.run.datasets, job.experiment.data, device=device)
+        publish_copy(last.folder, job.folder.model, roles)
 
 
 def registered(result: TrainingResult, settings: Settings, register_as: str | None) -> TrainingResult:
@@ -309,9 +294,9 @@ def registered(result: TrainingResult, settings: Settings, register_as: str | No
         return result
     model = register_logged(settings, name=register_as, logged_model=result.logged_model or f"runs:/{result.run_id}")
     open_run(settings, result.run_id).set_tags({"gwm.registered_as": model.reference})
-    found = {**vars(result), "registered_as": model.name, "registered_version": model.version}
-    RunFolder(root=location(result.model_uri).parent).write("result", {**found, "already_finished": False})
-    return TrainingResult(**found)
+    result = replace(result, registered_as=model.name, registered_version=model.version)
+    RunFolder(root=location(result.model_uri).parent).write("result", {**vars(result), "already_finished": False})
+    return result
 
 
 @contextmanager

@@ -11,11 +11,9 @@ has no CPU kernel, so each CPU worker normalises its local batch, and the runnin
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Generator
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -30,118 +28,22 @@ from model.methods.base import FetchBackbone, Method
 from model.objective import Objective
 from model.refinement import FOREGROUND, Refinement, RefinementConfig
 from model.weights import fit_state_dict
-from tasks.base.errors import StorageError, TrainingError
-from tasks.base.text import plural
 from tasks.compute.allocation import num_cpus
 from tasks.registry.model_files import load_model, unpack_weights
 from tasks.training.data.loader import PairReader, Sample, TrainingLoader
-from tasks.training.loop.recorder import Recorder, training_picture
+from tasks.training.loop.recorder import CheckpointWriter, Recorder, training_picture
 from tasks.training.loop.roles import foreground_finder
 from tasks.training.loop.step import SkipCounter, build_optimiser, train_step
 from tasks.training.plans import TrainingPlan, plan_training
 from tasks.training.state.checkpoint import (
     Checkpoint,
     latest_checkpoint,
-    pack_checkpoint,
     read_checkpoint,
     restore_checkpoint,
-    write_checkpoint,
 )
 from tasks.training.state.job import TrainingJob
-from tasks.training.state.mlflow import store_picture
-from tasks.training.state.preemption import StopRequest
-from tasks.training.state.run_folder import TrainingProgress
+from tasks.training.state.run_folder import ProgressCallback
 from tasks.weights.features import MergingFeatures, build_features, fetch_backbone
-
-logger = logging.getLogger(__name__)
-
-# Rank 0's output during training: checkpoints, preview images, and metrics for MLflow.
-
-LAST_DELIVERY_SECONDS = 60.0
-"""How long the last step waits for an upload in progress, which may be creating the MLflow run: without the wait, the
-driver could create a second one. The upload fails sooner if MLflow is unreachable; the driver sends what is left."""
-
-
-@dataclass(kw_only=True)
-class CheckpointWriter:
-    """Writes checkpoints and preview images in a background thread while training continues.
-
-    A checkpoint that can not be written (disk full, store unreachable) is skipped. The next one must succeed, so at
-    most two checkpoint intervals of work are lost.
-    """
-
-    job: TrainingJob
-    method: Method
-    teacher: Method | None
-    optimiser: torch.optim.Optimizer
-    recorder: Recorder
-    skips: SkipCounter
-    draw: Callable[[], Image | None]
-    _last_failed: bool = field(default=False, init=False)
-    _writing: tuple[int, Future[None]] | None = field(default=None, init=False)
-
-    def __post_init__(self) -> None:
-        self._stop = StopRequest(self.job.run, self.job.attempt)
-        self._writer = ThreadPoolExecutor(1, thread_name_prefix="checkpoint")
-
-    def after_step(self, done: int) -> None:
-        """Store the image and the checkpoint that are due after ``done`` updates, then send the metrics up to them.
-
-        Raises TrainingError, after writing a checkpoint, if a stop was requested.
-        """
-        recording = self.job.experiment.recording
-        last = done == self.job.experiment.optimisation.num_steps
-        stop = self._stop.is_set()
-        if done % recording.pictures_every_steps == 0 or last:
-            picture = self.draw()
-            if picture is not None:
-                self._writer.submit(store_picture, self.job.run, f"step-{done:06d}.png", picture)
-        if done % recording.checkpoint_every_steps == 0 or last or stop:
-            self._finish_writing()
-            self._writing = done, self._writer.submit(self._write, done, self._pack(done))
-        if last or stop:
-            self._finish_writing(required=True)
-            self.recorder.settle(LAST_DELIVERY_SECONDS)
-        elif self._writing and self._writing[1].done():
-            self._finish_writing()
-        if stop:
-            raise TrainingError(f"stopped on request after {plural(done, 'step')}; run the same command to continue")
-
-    def _finish_writing(self, *, required: bool = False) -> None:
-        """Wait for the checkpoint being written. A failure is raised if ``required`` or if the last one failed too."""
-        if self._writing is None:
-            return
-        step, writing = self._writing
-        self._writing = None
-        try:
-            writing.result()
-        except StorageError as error:
-            if self._last_failed or required:
-                raise
-            logger.warning("training continues without the checkpoint after %d steps: %s", step, error)
-            self._last_failed = True
-        else:
-            self._last_failed = False
-            self.recorder.deliver(step)
-
-    def _pack(self, done: int) -> dict[str, bytes]:
-        return pack_checkpoint(
-            step=done,
-            method=self.method,
-            optimiser=self.optimiser,
-            state={**self.recorder.to_json(), "skips": vars(self.skips)},
-            experiment=self.job.recorded,
-            provenance=replace(self.job, mlflow_run_id=self.recorder.run_id).provenance(done, self.recorder.seconds),
-            teacher=self.teacher,
-        )
-
-    def _write(self, done: int, files: dict[str, bytes]) -> None:
-        self.job.run.require_owner(self.job.attempt)
-        num_kept = self.job.experiment.recording.num_checkpoints_kept
-        write_checkpoint(self.job.run.checkpoints, done, files, num_kept=num_kept)
-
-
-# The training loop of one worker, alone or under DistributedDataParallel. It does not need Ray.
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -154,10 +56,9 @@ class WorkerContext:
     local_world_size: int = 1
 
 
-ProgressCallback = Callable[[TrainingProgress], None]
-
-
-def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: ProgressCallback | None = None) -> None:
+def training_loop(
+    job: TrainingJob, worker: WorkerContext, on_progress: ProgressCallback = lambda progress: None
+) -> None:
     """Train from the latest checkpoint, or from the start, to the last step. Rank 0 writes the checkpoints."""
     requested = job  # MLflow's parameters must be the same in every attempt
     job = job.sized_for(worker.world_size if worker.device.type == "cuda" else 0)
@@ -165,7 +66,7 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
     cv2.setNumThreads(1)  # the loader has threads of its own
     checkpoint = _agreed_checkpoint(job, worker)
-    plan = plan_training(job.experiment, job.sample, job.head_labels)
+    plan = plan_training(job.experiment, job.run.sample, job.run.head_labels)
     method = _build(job, plan, worker, begins=checkpoint is None)
     optimiser = build_optimiser(method, config)
     refinement = _refinement(method, job.experiment.refinement, worker)
@@ -173,30 +74,24 @@ def training_loop(job: TrainingJob, worker: WorkerContext, on_progress: Progress
     if start >= config.num_steps:
         return
     feed = _feed(job, plan, worker, method, refinement, start)
-    teacher = feed.teacher
     if checkpoint is not None:
-        restore_checkpoint(checkpoint, method=method, optimiser=optimiser, teacher=teacher)
-    recorder = Recorder(
-        experiment=job.experiment,
-        start_step=start,
-        state=checkpoint.state if checkpoint else {"seconds": _seconds_before(job)},
-        job=requested if worker.rank == 0 else None,
-        on_progress=on_progress,
-    )
-    recorder.deliver(start)  # metrics that the previous attempt stored but may not have sent
+        restore_checkpoint(checkpoint, method=method, optimiser=optimiser, teacher=feed.teacher)
     skips = SkipCounter(**(checkpoint.state["skips"] if checkpoint else {}))
-    writer = CheckpointWriter(
-        job=job, method=method, teacher=teacher, optimiser=optimiser, recorder=recorder, skips=skips, draw=feed.draw
-    )
+    writer = None
+    if worker.rank == 0:
+        state = checkpoint.state if checkpoint else {"seconds": _seconds_before(job)}
+        recorder = Recorder(job.experiment, requested, start, state, on_progress)
+        writer = CheckpointWriter(job, method, feed.teacher, optimiser, recorder, skips, feed.draw)
     network = _distributed(feed.network, worker)
     with closing(feed.batches) as batches:
         for step, batch in batches:
             outcome = train_step(network, batch, optimiser, config, step=step, rank=worker.rank, device=worker.device)
-            skips.count(outcome, step)
-            recorder.add(outcome, skips)
+            skips.count(outcome)
+            if writer:
+                writer.recorder.add(outcome, skips)
             if step + 1 == config.num_steps:
                 feed.finish()
-            if worker.rank == 0:
+            if writer:
                 writer.after_step(step + 1)
 
 
@@ -223,11 +118,11 @@ def _feed(
     """Return the plan's samples with their loss."""
     config = job.experiment.optimisation
     if plan.episodes:
-        tuning = plan.episodes(job.datasets, method)
+        tuning = plan.episodes(job.run.datasets, method)
         batches = tuning.batches(config, start, worker.rank, worker.world_size)
         return _Feed(tuning, batches, tuning.picture, tuning.labeller, tuning.finish)
     objective = Objective(refinement or method, plan.mask_terms(method))
-    reader = plan.pairs(job.datasets)
+    reader = plan.pairs(job.run.datasets)
     loader = TrainingLoader(
         reader,
         objective,
@@ -273,7 +168,7 @@ def _with_foregrounds(
 
 def _seconds_before(job: TrainingJob) -> float:
     """Return the training time of the preceding stage if this is a refinement stage, otherwise 0."""
-    if job.initial_model is None or not job.recorded.refinement.enabled:
+    if job.run.initial_model is None or not job.recorded.refinement.enabled:
         return 0.0
     first = job.read_initial_model().description
     return first["provenance"].get("training_seconds") or 0.0
@@ -294,14 +189,14 @@ def _build(job: TrainingJob, plan: TrainingPlan, worker: WorkerContext, *, begin
 
 def _load_starting_weights(method: Method, job: TrainingJob, plan: TrainingPlan, fetch: FetchBackbone) -> None:
     """Load the weights of the initial model, or else the bundled network or the method's pretrained backbone."""
-    if job.initial_model is None and (bundled := plan.bundled()):
+    if job.run.initial_model is None and (bundled := plan.bundled()):
         state = unpack_weights(bundled.weights, bundled.folder)
         fit_state_dict(method, plan.starting_state(method, state), source=bundled.folder.uri)
-    elif job.initial_model is None:
+    elif job.run.initial_model is None:
         method.load_pretrained(fetch)
     else:
         loaded = load_model(job.read_initial_model())
-        fit_state_dict(method, plan.starting_state(method, loaded.method.state_dict()), source=job.initial_model)
+        fit_state_dict(method, plan.starting_state(method, loaded.method.state_dict()), source=job.run.initial_model)
 
 
 def _distributed(network: nn.Module, worker: WorkerContext) -> nn.Module:
@@ -313,12 +208,12 @@ def _distributed(network: nn.Module, worker: WorkerContext) -> nn.Module:
 
 def _agreed_checkpoint(job: TrainingJob, worker: WorkerContext) -> Checkpoint | None:
     """Return the latest checkpoint that rank 0 sees, so that all workers start at the same step."""
-    newest = latest_checkpoint(job.run.checkpoints) if worker.rank == 0 else None
+    newest = latest_checkpoint(job.folder.checkpoints) if worker.rank == 0 else None
     if worker.world_size == 1:
         return newest
     step = torch.tensor([newest.step if newest else -1], device=worker.device)
     dist.broadcast(step, src=0)
-    return read_checkpoint(job.run.checkpoints, int(step)) if int(step) >= 0 else None
+    return read_checkpoint(job.folder.checkpoints, int(step)) if int(step) >= 0 else None
 
 
 def _loader_threads(worker: WorkerContext) -> int:

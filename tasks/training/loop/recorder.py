@@ -1,61 +1,70 @@
-"""Metrics, progress reports and preview images of a running training."""
+"""What rank 0 puts out while it trains: metrics, progress reports, checkpoints and preview images."""
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import time
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import torch
 
 from model.masks.shapes import Image
 from model.methods.base import Method
+from tasks.base.errors import StorageError, TrainingError
+from tasks.base.text import plural
 from tasks.experiment.config import ExperimentConfig
 from tasks.registry.runs import PendingPoints
 from tasks.training.data.loader import PairReader
 from tasks.training.loop.roles import spread
 from tasks.training.loop.step import SkipCounter, StepOutcome
+from tasks.training.state.checkpoint import pack_checkpoint, write_checkpoint
 from tasks.training.state.job import TrainingJob
-from tasks.training.state.mlflow import MlflowUploader
-from tasks.training.state.run_folder import TrainingProgress
+from tasks.training.state.mlflow import MlflowUploader, store_picture
+from tasks.training.state.preemption import StopRequest
+from tasks.training.state.run_folder import ProgressCallback, TrainingProgress
 from tasks.visualisation.pictures import contact_sheet, flow_picture, segments_picture
+
+logger = logging.getLogger(__name__)
 
 _NUM_PICTURED = 4
 _PICTURE_HEIGHT = 128
 
 
-class Recorder:
-    """Averages the metrics over windows of ``log_every_steps`` steps. Only rank 0 reports them.
+LAST_DELIVERY_SECONDS = 60.0
+"""How long the last step waits for an upload in progress, which may be creating the MLflow run: without the wait, the
+driver could create a second one. The upload fails sooner if MLflow is unreachable; the driver sends what is left."""
 
-    Args:
-        job: None on all workers but rank 0.
-        state: what ``to_json`` returned for the checkpoint that is resumed, if any.
+
+class Recorder:
+    """Averages the metrics over windows of ``log_every_steps`` steps, and reports them.
+
+    ``state`` is what ``to_json`` returned for the checkpoint that is resumed.
     """
 
     def __init__(
         self,
-        *,
-        experiment: ExperimentConfig,
+        config: ExperimentConfig,
+        job: TrainingJob,
         start_step: int,
-        state: Mapping[str, Any] | None,
-        job: TrainingJob | None,
-        on_progress: Callable[[TrainingProgress], None] | None,
+        state: Mapping[str, Any],
+        on_progress: ProgressCallback,
     ) -> None:
-        state = state or {}
-        self._every = experiment.recording.log_every_steps
-        self._num_steps = experiment.optimisation.num_steps
-        self._batch_size = experiment.optimisation.global_batch_size
+        self._config = config
         self._start_step = start_step
         self._on_progress = on_progress
         self._sums: dict[str, float] = dict(state.get("window_sums", {}))
         self._count: int = state.get("window_count", 0)
         self._latest: dict[str, float] = dict(state.get("latest", {}))
         self._pending = PendingPoints.from_json(state.get("outbox", []))
-        self._uploader = MlflowUploader(job, self._pending) if job else None
         self._started = time.monotonic()
         self._seconds_before: float = state.get("seconds", 0.0)
+        self.uploader = MlflowUploader(job, self._pending)
+        self.uploader.deliver(start_step)  # metrics that the previous attempt stored but may not have sent
 
     @property
     def seconds(self) -> float:
@@ -71,27 +80,12 @@ class Recorder:
             for key, value in values.items():
                 self._sums[key] = self._sums.get(key, 0.0) + value
         done = outcome.step + 1
-        if done % self._every == 0 or done == self._num_steps:
+        if done % self._config.recording.log_every_steps == 0 or done == self._config.optimisation.num_steps:
             self._close_window(done, outcome, skips)
-
-    @property
-    def run_id(self) -> str | None:
-        """The MLflow run, or None until MLflow has been reached."""
-        return self._uploader.run_id if self._uploader else None
-
-    def deliver(self, last_step: int) -> None:
-        """Start sending the metrics up to a stored checkpoint. Later ones would be logged twice after a restart."""
-        if self._uploader is not None:
-            self._uploader.deliver(last_step)
-
-    def settle(self, seconds: float = 0.0) -> None:
-        """Wait up to ``seconds`` for the upload in progress."""
-        if self._uploader is not None:
-            self._uploader.settle(seconds)
 
     def to_json(self) -> dict[str, Any]:
         """Return the state for the checkpoint, as plain values."""
-        self.settle()
+        self.uploader.settle()
         return {
             "window_sums": self._sums,
             "window_count": self._count,
@@ -106,26 +100,101 @@ class Recorder:
         self._sums = {}
         self._count = 0
         self._latest["train/skipped_steps"] = float(skips.total)
-        if self._uploader is None:
-            return
         pace = (done - self._start_step) / max(time.monotonic() - self._started, 1e-9)
         also = {
             "train/learning_rate": outcome.learning_rate,
-            "train/batch_size": self._batch_size,
+            "train/batch_size": self._config.optimisation.global_batch_size,
             "train/steps_per_second": pace,
         }
         self._pending.add(done, {**self._latest, **also})
-        if self._on_progress is not None:
-            self._on_progress(
-                TrainingProgress(
-                    step=done,
-                    num_steps=self._num_steps,
-                    loss=self._latest.get("train/loss", math.nan),
-                    steps_per_second=pace,
-                    eta_seconds=(self._num_steps - done) / pace,
-                    worker_pid=os.getpid(),
-                )
-            )
+        progress = TrainingProgress(
+            step=done,
+            num_steps=self._config.optimisation.num_steps,
+            loss=self._latest.get("train/loss", math.nan),
+            steps_per_second=pace,
+            worker_pid=os.getpid(),
+        )
+        self._on_progress(progress)
+
+
+@dataclass
+class CheckpointWriter:
+    """Writes checkpoints and preview images in a background thread while training continues.
+
+    A checkpoint that can not be written (disk full, store unreachable) is skipped. The next one must succeed, so at
+    most two checkpoint intervals of work are lost.
+    """
+
+    job: TrainingJob
+    method: Method
+    teacher: Method | None
+    optimiser: torch.optim.Optimizer
+    recorder: Recorder
+    skips: SkipCounter
+    draw: Callable[[], Image | None]
+    _last_failed: bool = field(default=False, init=False)
+    _writing: tuple[int, Future[None]] | None = field(default=None, init=False)
+
+    def __post_init__(self) -> None:
+        self._stop = StopRequest(self.job.folder, self.job.attempt)
+        self._writer = ThreadPoolExecutor(1, thread_name_prefix="checkpoint")
+
+    def after_step(self, done: int) -> None:
+        """Store the image and the checkpoint that are due after ``done`` updates, then send the metrics up to them.
+
+        Raises TrainingError, after writing a checkpoint, if a stop was requested.
+        """
+        recording = self.job.experiment.recording
+        last = done == self.job.experiment.optimisation.num_steps
+        stop = self._stop.is_set()
+        if done % recording.pictures_every_steps == 0 or last:
+            picture = self.draw()
+            if picture is not None:
+                self._writer.submit(store_picture, self.job.folder, f"step-{done:06d}.png", picture)
+        if done % recording.checkpoint_every_steps == 0 or last or stop:
+            self._finish_writing()
+            self._writing = done, self._writer.submit(self._write, done, self._pack(done))
+        if last or stop:
+            self._finish_writing(required=True)
+            self.recorder.uploader.settle(LAST_DELIVERY_SECONDS)
+        elif self._writing and self._writing[1].done():
+            self._finish_writing()
+        if stop:
+            raise TrainingError(f"stopped on request after {plural(done, 'step')}; run the same command to continue")
+
+    def _finish_writing(self, *, required: bool = False) -> None:
+        """Wait for the checkpoint being written. A failure is raised if ``required`` or if the last one failed too."""
+        if self._writing is None:
+            return
+        step, writing = self._writing
+        self._writing = None
+        try:
+            writing.result()
+        except StorageError as error:
+            if self._last_failed or required:
+                raise
+            logger.warning("training continues without the checkpoint after %d steps: %s", step, error)
+            self._last_failed = True
+        else:
+            self._last_failed = False
+            self.recorder.uploader.deliver(step)  # later metrics would be logged twice after a restart
+
+    def _pack(self, done: int) -> dict[str, bytes]:
+        logged = replace(self.job, mlflow_run_id=self.recorder.uploader.run_id)
+        return pack_checkpoint(
+            step=done,
+            method=self.method,
+            optimiser=self.optimiser,
+            state={**self.recorder.to_json(), "skips": vars(self.skips)},
+            experiment=self.job.recorded,
+            provenance=logged.provenance(done, self.recorder.seconds),
+            teacher=self.teacher,
+        )
+
+    def _write(self, done: int, files: dict[str, bytes]) -> None:
+        self.job.folder.require_owner(self.job.attempt)
+        num_kept = self.job.experiment.recording.num_checkpoints_kept
+        write_checkpoint(self.job.folder.checkpoints, done, files, num_kept=num_kept)
 
 
 def training_picture(method: Method, reader: PairReader) -> Image | None:

@@ -47,13 +47,13 @@ class SkipCounter:
     total: int = 0
     in_a_row: int = 0
 
-    def count(self, outcome: StepOutcome, step: int) -> None:
+    def count(self, outcome: StepOutcome) -> None:
         """Count a step. Raises TrainingError after MAX_SKIPS_IN_A_ROW skipped ones in a row."""
         self.in_a_row = self.in_a_row + 1 if outcome.skipped else 0
         self.total += outcome.skipped
         if self.in_a_row >= MAX_SKIPS_IN_A_ROW:
             raise TrainingError(
-                f"loss or gradient was not finite in {self.in_a_row} steps in a row, up to step {step + 1}: "
+                f"loss or gradient was not finite in {self.in_a_row} steps in a row, up to step {outcome.step + 1}: "
                 f"loss {outcome.loss}, gradient norm {outcome.gradient_norm}. Lower optimisation.learning_rate, "
                 "train with optimisation.precision=f32, or look for broken optical flow in the dataset"
             )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence, Set
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from tasks.base.errors import GwmError, StorageError
@@ -47,7 +47,7 @@ def interrupted_pins(
         uris: the normalised URIs of the call's datasets.
         awaits_decision: a finished training counts too, because the call ends only with the promotion gate.
     """
-    runs = _runs_named(runs_root, re.escape(name))
+    runs = runs_named(runs_root, re.escape(name))
     candidates = [(run, started) for run, started in runs if [pin.uri for pin in started.datasets] == list(uris)]
     if not awaits_decision and all(run.read("result") for run, _ in candidates):
         return ()
@@ -67,30 +67,8 @@ def interrupted_pins(
     return ()
 
 
-def unfinished_steps(runs_root: str, wanted: Training) -> int | None:
-    """Return the steps of an earlier release's unfinished run that differs from ``wanted`` in nothing else.
-
-    Those releases drew another sample of a large dataset, and did not count the steps in samples.
-    """
-    for run, started in _runs_named(runs_root, f"(.*-)?{re.escape(wanted.experiment.name)}"):
-        changed = {key.rpartition(".")[2] for key in started.changes(wanted)}
-        is_same = changed <= {"num_steps", "features_sha256"}  # the hash is filled in when a run starts
-        is_earlier = not started.datasets[0].content
-        if is_same and is_earlier and not run.read("result") and run.has_same_footage(started):
-            return started.experiment.optimisation.num_steps
-    return None
-
-
-def unfinished_config(runs_root: str, wanted: Training, free_keys: Set[str]) -> ExperimentConfig | None:
-    """Return the config of an unfinished run that differs from ``wanted`` only in settings with these last names."""
-    for run, started in _runs_named(runs_root, f"(.*-)?{re.escape(wanted.experiment.name)}"):
-        is_same = {key.rpartition(".")[2] for key in started.changes(wanted)} <= free_keys
-        if is_same and not run.read("result") and latest_checkpoint(run.checkpoints) and run.has_same_footage(started):
-            return started.experiment
-    return None
-
-
-def _runs_named(runs_root: str, pattern: str) -> _Runs:
+def runs_named(runs_root: str, pattern: str) -> _Runs:
+    """Return the runs whose generated id has a name that matches a regular expression, with their records."""
     generated = re.compile(rf"{pattern}-v\d+-[0-9a-f]{{12}}({SECOND_STAGE}.*)?")
     runs = []
     for folder in location(runs_root).list_folders():

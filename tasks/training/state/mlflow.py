@@ -7,15 +7,15 @@ model. So a run finishes even if MLflow is unreachable, and repeating the comman
 from __future__ import annotations
 
 import logging
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from io import BytesIO
-from typing import Any, TypeVar
+from typing import Any
 
 import PIL.Image
+from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_fixed
 
 from model.masks.shapes import Image
 from tasks.base.errors import ConfigError, StorageError
@@ -36,8 +36,6 @@ RETRY_FOR_SECONDS = 60.0
 """How long a finished run keeps retrying MLflow."""
 
 _RETRY_SECONDS = 5.0
-
-Result = TypeVar("Result")
 
 
 class MlflowUploader:
@@ -73,7 +71,7 @@ class MlflowUploader:
         """Upload and return the delivered points: all of them, or none after a failure."""
         try:
             self._run = self._run or open_mlflow_run(self._job)
-            send_pictures(self._job.run, self._run)
+            send_pictures(self._job.folder, self._run)
             self._run.send(points)
         except Exception as error:  # no logging failure may end the training
             if not self._unreachable:
@@ -95,22 +93,22 @@ def with_mlflow_run(job: TrainingJob) -> TrainingJob:
 
 def open_mlflow_run(job: TrainingJob) -> TrackedRun:
     """Return the job's MLflow run, creating it if needed. Raises StorageError if MLflow is unreachable."""
+    host_id = job.run.host_id
+    description = job.recorded.model_dump(mode="json")
     if job.mlflow_run_id is not None:
         run = open_run(job.settings, job.mlflow_run_id)
-        if job.host_id:
-            return run.part_of_run(RIVAL)
-        return run.with_curves(_HEAD) if job.has_rival else run
-    description = job.recorded.model_dump(mode="json")
-    if job.host_id:
-        run = find_or_create_run(job.settings, job.host_id, tags={}, params=flatten({RIVAL: description})).part_of_run(
-            RIVAL
-        )
-        run.set_tags({**_tags(job), "gwm.training_id": job.training_id})
+    elif host_id:
+        run = find_or_create_run(job.settings, host_id, tags={}, params=flatten({RIVAL: description}))
     else:
         run = find_or_create_run(job.settings, job.training_id, tags=_tags(job), params=flatten(description))
-    run.log_json("experiment.json", description)
-    run.log_datasets(job.datasets)
-    return run.with_curves(_HEAD) if job.has_rival else run
+    if host_id:
+        run = run.part_of_run(RIVAL)
+    if job.mlflow_run_id is None:
+        if host_id:
+            run.set_tags({**_tags(job), "gwm.training_id": job.training_id})
+        run.log_json("experiment.json", description)
+        run.log_datasets(job.run.datasets)
+    return run.with_curves(_HEAD) if job.run.rival else run
 
 
 def adopt_curves(run: TrackedRun, *, of_detector: bool) -> None:
@@ -140,19 +138,14 @@ def send_pictures(run: RunFolder, record: TrackedRun) -> None:
         file.delete()
 
 
-def report_with_retries(run: RunFolder, report: Callable[[], Result]) -> Result | str:
-    """Return ``report()``, retrying for ``RETRY_FOR_SECONDS``; if MLflow stays unreachable, a message for the user."""
-    deadline = time.monotonic() + RETRY_FOR_SECONDS
-    while True:
-        try:
-            return report()
-        except (StorageError, ConfigError) as error:
-            if time.monotonic() >= deadline:
-                return (
-                    f"the training is finished, but its upload to MLflow is incomplete: {error}. The model, metrics "
-                    f"and images are kept in {run.root.uri}; run the same command again to send them"
-                )
-        time.sleep(min(_RETRY_SECONDS, RETRY_FOR_SECONDS))
+def retrying_mlflow() -> Retrying:
+    """Return what repeats a call for ``RETRY_FOR_SECONDS`` while MLflow is unreachable, and then raises its error."""
+    return Retrying(
+        retry=retry_if_exception_type((StorageError, ConfigError)),
+        stop=stop_after_delay(RETRY_FOR_SECONDS),
+        wait=wait_fixed(min(_RETRY_SECONDS, RETRY_FOR_SECONDS)),
+        reraise=True,
+    )
 
 
 def _unsent(run: RunFolder) -> Location:
@@ -160,7 +153,7 @@ def _unsent(run: RunFolder) -> Location:
 
 
 def _tags(job: TrainingJob) -> dict[str, Any]:
-    first, *joint = job.datasets
+    first, *joint = job.run.datasets
     return {
         "gwm.experiment": job.recorded.name,
         "gwm.fingerprint": job.recorded.fingerprint(),
@@ -168,7 +161,7 @@ def _tags(job: TrainingJob) -> dict[str, Any]:
         "gwm.dataset_version": first.version,
         "gwm.dataset_content": first.content,
         "gwm.joint_datasets": "; ".join(map(str, joint)) or None,
-        "gwm.initial_model": job.initial_model,
+        "gwm.initial_model": job.run.initial_model,
         "gwm.code_version": code_version(),
-        "mlflow.note.content": f"{job.recorded.name} on {' and '.join(map(str, job.datasets))}",
+        "mlflow.note.content": f"{job.recorded.name} on {' and '.join(map(str, job.run.datasets))}",
     }

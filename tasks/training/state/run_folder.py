@@ -15,20 +15,23 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import logging
 import re
-import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import asdict, dataclass, fields
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, fields
 from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
+from filelock import FileLock, Timeout
 from pydantic import ValidationError
 
 from tasks.base import errors
-from tasks.base.errors import ConfigError, DatasetError, FootageError, GwmError, StorageError, TrainingError
+from tasks.base.errors import ConfigError, DatasetError, FootageError, GwmError, TrainingError
 from tasks.base.release import VERSION, stamped, unstamped
+from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.identity import earlier_state
 from tasks.dataset.snapshot import DatasetPin
@@ -37,6 +40,8 @@ from tasks.experiment.presets import Override
 from tasks.experiment.upgrade import upgraded
 from tasks.registry.runs import flatten
 from tasks.storage.location import Location, location
+
+logger = logging.getLogger(__name__)
 
 SECOND_STAGE = "-refined-"
 """Separator in a refinement stage's id, between the first stage's id and a digest of the settings."""
@@ -115,14 +120,21 @@ def known_fields(kind: type[Record], record: Mapping[str, Any]) -> Record:
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingProgress:
-    """A progress report. ``eta_seconds`` assumes the speed of this attempt; ``worker_pid`` is that of rank 0."""
+    """A progress report. ``steps_per_second`` is the speed of this attempt; ``worker_pid`` is that of rank 0."""
 
     step: int
     num_steps: int
     loss: float
     steps_per_second: float
-    eta_seconds: float
     worker_pid: int = 0
+
+    @property
+    def eta_seconds(self) -> float:
+        """The time that the remaining steps take."""
+        return (self.num_steps - self.step) / self.steps_per_second
+
+
+ProgressCallback = Callable[[TrainingProgress], None]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -142,20 +154,13 @@ class RunFolder:
         return self.root / "model"
 
     def read(self, name: str, *, known: int = 1) -> dict[str, Any] | None:
-        """Return the content of ``<name>.json``, None when it is absent.
-
-        Raises NewerReleaseError for a format above ``known``.
-        """
-        record = self._load(name)
-        return None if record is None else unstamped(record, (self.root / f"{name}.json").uri, known=known)
-
-    def _load(self, name: str) -> dict[str, Any] | None:
+        """Return the content of ``<name>.json``, if any. Raises NewerReleaseError for a format above ``known``."""
         file = self.root / f"{name}.json"
         if not file.exists():
             return None
         with suppress(json.JSONDecodeError, UnicodeDecodeError, RecursionError):
             if isinstance(content := json.loads(file.read_bytes()), dict):
-                return content
+                return unstamped(content, file.uri, known=known)
         if name == "training":
             raise TrainingError(
                 f"{file.uri} is damaged: expected a JSON object; delete the folder {self.root.uri} to train anew"
@@ -233,15 +238,6 @@ class RunFolder:
         kind = getattr(errors, failure["error"], TrainingError)
         return TrainingError(failure["message"]) if kind is FootageError else kind(failure["message"])
 
-    def write_progress(self, progress: TrainingProgress) -> None:
-        """Replace ``progress.json``."""
-        self.write("progress", asdict(progress))
-
-    def read_progress(self) -> TrainingProgress | None:
-        """Return the last report, None before the first."""
-        content = self.read("progress")
-        return known_fields(TrainingProgress, content) if content else None
-
 
 def find_run_folder(runs_root: str, name: str, training: Training) -> RunFolder:
     """Return the folder of a training by its id.
@@ -279,42 +275,22 @@ def config_as_started(
     return resolve_experiment({**begun.experiment.model_dump(mode="json"), "refinement": refinement}, overrides)
 
 
-class ProgressWatcher:
-    """Context manager whose thread polls the workers' progress reports and passes new ones to ``on_progress``."""
+@contextmanager
+def one_at_a_time(key: str, what: str, settings: Settings) -> Iterator[bool]:
+    """Wait until no other process of the home folder is in a block with this key, and yield whether there was one.
 
-    def __init__(
-        self, run: RunFolder, on_progress: Callable[[TrainingProgress], None] | None, *, every_seconds: float = 1.0
-    ) -> None:
-        self._run = run
-        self._on_progress = on_progress
-        self._every_seconds = every_seconds
-        self._stop = threading.Event()
-        self._seen: TrainingProgress | None = None
-        self._thread = threading.Thread(target=self._watch, name="progress", daemon=True)
-
-    def __enter__(self) -> ProgressWatcher:
-        if self._on_progress is not None:
-            self._seen = self._run.read_progress()  # an earlier attempt's
-            self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._stop.set()
-        if self._thread.is_alive():
-            self._thread.join()
-            self._poll()
-
-    def _watch(self) -> None:
-        while not self._stop.wait(self._every_seconds):
-            self._poll()
-
-    def _poll(self) -> None:
-        progress = None
-        with suppress(StorageError):  # the next poll may succeed
-            progress = self._run.read_progress()
-        if progress is not None and progress != self._seen and self._on_progress is not None:
-            self._seen = progress
-            self._on_progress(progress)
+    ``what`` names the work for the user, such as "retraining of cats". A killed process releases the lock at once.
+    """
+    lock = FileLock(settings.home_path / "locks" / hashlib.sha256(key.encode()).hexdigest()[:16])
+    has_waited = False
+    try:
+        held = lock.acquire(blocking=False)
+    except Timeout:
+        logger.warning("waiting for another %s to end", what)
+        held = lock.acquire()
+        has_waited = True
+    with held:
+        yield has_waited
 
 
 def discard_training(model_uri: str) -> None:

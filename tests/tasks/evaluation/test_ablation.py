@@ -27,7 +27,7 @@ from tasks.evaluation.ablation import (
 from tasks.evaluation.comparison import row_record, table_document, table_page, table_rows
 from tasks.experiment.config import ExperimentConfig, resolve_experiment
 from tasks.storage.location import location
-from tasks.training.driver.run import generated_id
+from tasks.training.state.job import generated_id
 from tasks.weights.features import MergingFeatures
 from tests.tasks.support.moving_square import square_clip, write_davis
 from tests.tasks.support.tiny_models import saved_model

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from tasks.registry.runs import open_run
-from tasks.training.driver.run import TrainingRun, pin_datasets
 from tasks.training.driver.train import train_stages
+from tasks.training.state.job import TrainingRun, pin_datasets
 from tasks.training.state.mlflow import adopt_curves
 from tests.tasks.support.training_data import local_settings, tiny_experiment, write_dataset
 
@@ -15,10 +15,9 @@ from tests.tasks.support.training_data import local_settings, tiny_experiment, w
 def test_a_curve_without_a_name_is_that_of_the_chosen_model(tmp_path):
     settings = local_settings(tmp_path / "home")
     pins = pin_datasets([(write_dataset(tmp_path / "dataset", num_frames=(6,)), None)])
-    first = TrainingRun(stages=(tiny_experiment(num_steps=2),), datasets=pins, has_rival=True)
-    head = train_stages(first, settings)
-    second = replace(first, stages=(tiny_experiment(num_steps=4),), has_rival=False, host_id=head.training_id)
-    detector = train_stages(second, settings)
+    rival = TrainingRun(stages=(tiny_experiment(num_steps=4),), datasets=pins)
+    head = train_stages(TrainingRun(stages=(tiny_experiment(num_steps=2),), datasets=pins, rival=rival), settings)
+    detector = train_stages(replace(rival, host_id=head.training_id), settings)
     run = open_run(settings, head.run_id)
     assert not run.read_curves("train/")
     for _ in range(2):

@@ -21,8 +21,8 @@ from tasks.evaluation.evaluate import describe_model
 from tasks.registry.model_files import load_model
 from tasks.registry.runs import mlflow_client
 from tasks.training.data.loader import TrainingLoader
-from tasks.training.driver.run import generated_id
 from tasks.training.driver.train import TrainingResult, train
+from tasks.training.state.job import generated_id
 from tests.tasks.support.training_data import (
     flow_of,
     local_settings,

@@ -92,7 +92,7 @@ def test_a_legacy_training_from_gpus_resumes_with_the_batch_of_a_cpu(dataset, mo
     legacy = load_experiment("detector", EXPERIMENTS, LEGACY_SIZE)
     folder = RunFolder(root=location(load_settings().runs_root) / "detector-v0-0123456789ab")
     folder.agree(Training(experiment=legacy, datasets=(open_dataset(dataset).pin,)))
-    monkeypatch.setattr("tasks.training.state.interrupted.latest_checkpoint", lambda folder: "step 200")
+    monkeypatch.setattr("tasks.training.driver.upgrade.latest_checkpoint", lambda folder: "step 200")
     job = job_of(dataset)
     assert job.training_id == folder.root.name
     assert size_on(job, "cpu", 1) == (12, 2, 1200)

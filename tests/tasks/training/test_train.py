@@ -7,7 +7,6 @@ import os
 import time
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -21,10 +20,11 @@ from tasks.registry.registry import resolve_model
 from tasks.registry.runs import mlflow_client
 from tasks.registry.versions import list_models
 from tasks.storage.location import location
-from tasks.training.driver.run import generated_id
+from tasks.training.driver.ray_train import watching_progress
 from tasks.training.driver.train import TrainingResult, train
 from tasks.training.state.checkpoint import list_checkpoint_steps
-from tasks.training.state.run_folder import ProgressWatcher, RunFolder, TrainingProgress, discard_idle_trainings
+from tasks.training.state.job import generated_id
+from tasks.training.state.run_folder import RunFolder, TrainingProgress, discard_idle_trainings
 from tests.tasks.support.training_data import tiny_experiment, write_dataset
 
 EXPERIMENT = tiny_experiment()
@@ -305,11 +305,11 @@ def test_only_idle_runs_are_discarded(tmp_path: Path) -> None:
 
 def test_watcher_passes_on_what_is_new(tmp_path: Path) -> None:
     run = RunFolder(root=location(tmp_path))
-    details: dict[str, Any] = {"num_steps": 9, "loss": 1.0, "steps_per_second": 2.0, "eta_seconds": 3.0}
-    run.write_progress(TrainingProgress(step=1, **details))  # left by an earlier attempt
+    details = {"num_steps": 9, "loss": 1.0, "steps_per_second": 2.0}
+    run.write("progress", {"step": 1, **details})  # left by an earlier attempt
     seen: list[int] = []
-    with ProgressWatcher(run, lambda progress: seen.append(progress.step), every_seconds=0.01):
-        run.write_progress(TrainingProgress(step=9, **details))
-    assert seen == [9]
-    with ProgressWatcher(run, None):
+    with watching_progress(run, lambda progress: seen.append(progress.step)):
         pass
+    with watching_progress(run, lambda progress: seen.append(progress.step)):
+        run.write("progress", {"step": 9, **details})
+    assert seen == [9]

@@ -73,9 +73,7 @@ def kill_worker_and_driver(settings: Settings, dataset: str, run: RunFolder) -> 
 
 
 def worker_of(run: RunFolder) -> int:
-    progress = run.read_progress()
-    assert progress is not None
-    return progress.worker_pid
+    return run.read("progress")["worker_pid"]
 
 
 @pytest.mark.minutes(cpu=4)

@@ -142,16 +142,16 @@ def test_bf16_changes_the_loss_by_less_than_a_thousandth() -> None:
 
 def test_too_many_skips_in_a_row_end_the_training() -> None:
     good = StepOutcome(step=0, loss=1.0, gradient_norm=1.0, learning_rate=0.1, skipped=False)
-    bad = StepOutcome(step=0, loss=float("nan"), gradient_norm=1.0, learning_rate=0.1, skipped=True)
+    bad = StepOutcome(step=99, loss=float("nan"), gradient_norm=1.0, learning_rate=0.1, skipped=True)
     counter = SkipCounter()
     for outcome in [bad] * (MAX_SKIPS_IN_A_ROW - 1) + [good] + [bad] * (MAX_SKIPS_IN_A_ROW - 1):
-        counter.count(outcome, 0)
+        counter.count(outcome)
     assert counter.total == 2 * (MAX_SKIPS_IN_A_ROW - 1)
     counter = SkipCounter(**vars(counter))
     with pytest.raises(
         TrainingError, match=r"not finite in 25 steps in a row, up to step 100: loss nan.*learning_rate"
     ):
-        counter.count(bad, 99)
+        counter.count(bad)
 
 
 def train_shares(rank: int, world_size: int, folder: str) -> None:

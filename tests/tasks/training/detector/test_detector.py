@@ -41,9 +41,9 @@ from tasks.segmentation.runs.segment import segment
 from tasks.served_model import ServedModel
 from tasks.storage.location import location
 from tasks.training.data.teachers import teacher_key
-from tasks.training.driver.run import pin_datasets
 from tasks.training.driver.train import train
 from tasks.training.plans import plan_training
+from tasks.training.state.job import pin_datasets
 from tasks.weights.bundled import DETECTOR_NETWORK
 from tests.architecture import ROOT
 from tests.model.video.staged_clips import CLIPS
