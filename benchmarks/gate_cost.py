@@ -11,12 +11,11 @@ import tempfile
 import time
 from pathlib import Path
 
-from pipelines.request import TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import TrainingRequest, resolve
 from tasks.base.settings import Settings
 from tasks.compute.allocation import use_threads
 from tasks.dataset.windows import count_frames
-from tasks.labelling.cache import label_datasets
+from tasks.labelling import label_datasets
 from tasks.promotion.compare import Comparison
 from tasks.promotion.excerpts import _BUDGET
 from tasks.registry.model_files import read_model_files

@@ -13,11 +13,10 @@ from unittest.mock import patch
 
 from model.video.predictor import VideoPredictor
 from pipelines.demo import PRESET, isolate_in
-from pipelines.request import TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import TrainingRequest, resolve
 from tasks.base.options import RecipeRequest
 from tasks.compute.allocation import use_threads
-from tasks.labelling.cache import label_datasets
+from tasks.labelling import label_datasets
 from tasks.promotion.verdict import judge_training
 from tasks.storage.location import location
 from tasks.synthetic.footage import render_footage

@@ -30,14 +30,14 @@ import ray
 from benchmarks.million_videos import RECIPE, peak_megabytes
 from pipelines.commands.output import segment
 from tasks.base.settings import Settings
-from tasks.compute.actors import ActorGroup, _Host
 from tasks.compute.cluster import ray_session
+from tasks.compute.scheduler import ActorGroup, _Host
 from tasks.dataset.masks import MaskMethod, WrittenMasks
 from tasks.dataset.publish import publish
 from tasks.dataset.snapshot import DatasetPin, StoredClip, WrittenShard
 from tasks.prediction.spec import PredictorSpec
 from tasks.segmentation import dataset
-from tasks.segmentation.results.cards import ClipCard
+from tasks.segmentation.results.finished import ClipCard
 from tasks.segmentation.results.result_folder import PAGE_FILE, RESULT_FILE
 from tasks.segmentation.runs.clip_run import ClipTask
 from tasks.storage.location import location

@@ -100,8 +100,7 @@ def as_footage(source: Any, fps: Any) -> tuple[str | MemoryFootage, float | None
 def single_clip(source: str) -> str:
     """Return the absolute URI of the one clip at ``source``. A warning names the file's other video streams."""
     from tasks.base.settings import Settings
-    from tasks.footage.discovery import discover
-    from tasks.footage.streams import split_streams
+    from tasks.footage.discovery import discover, split_streams
     from tasks.storage.retries import with_retries
 
     found = with_retries(lambda: discover([source]))

@@ -302,7 +302,7 @@ def segment_clip(
 def load_networks(spec: PredictorSpec) -> LoadedPredictor:
     """Load a predictor on the device that the settings select."""
     from tasks.base.settings import Settings
-    from tasks.compute.devices import select_device
+    from tasks.compute.allocation import select_device
 
     return spec.load(select_device(Settings()))
 

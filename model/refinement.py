@@ -26,7 +26,7 @@ from torch.nn import functional as F
 
 from model.dense_crf.crf import DenseCrf, crf_preset
 from model.errors import InputError
-from model.foreground.features import FeatureSource, decoder_features
+from model.foreground.merging import FeatureSource, decoder_features
 from model.foreground.similarity import DILATION, cut_out, dilated_match
 from model.methods.base import AnySizeSegmenter, Method
 from model.networks.dino_segmenter import DinoSegmenter

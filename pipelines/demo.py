@@ -18,9 +18,8 @@ from typing import NamedTuple, TypeVar
 import typer
 
 from pipelines.interrupt import interruptible
-from pipelines.runtime.environment import load_settings, prepare_environment
+from pipelines.runtime.environment import default_preset, load_settings, prepare_environment
 from pipelines.runtime.password import password_file
-from pipelines.runtime.preset import default_preset
 from pipelines.runtime.progress import ConsoleProgress
 from pipelines.runtime.servers import MLFLOW_PORT, mlflow_command
 from tasks.base.errors import WeightsError
@@ -71,7 +70,7 @@ class _Page:
 
     def measure(self, results: Path, rendered: Path, names: list[str]) -> _Measured:
         """The time is that of the clips themselves, from decoding to the written files."""
-        from tasks.evaluation.stored import score_rendered_results
+        from tasks.evaluation.objects import score_rendered_results
         from tasks.segmentation.results.result_folder import RESULT_FILE
 
         records = [json.loads((results / name / RESULT_FILE).read_bytes()) for name in names]

@@ -18,8 +18,7 @@ from pipelines.runtime.progress import Progress, publish_table
 from pipelines.runtime.retries import retried
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
-from tasks.compute.allocation import num_cpus
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import num_cpus, select_device
 from tasks.evaluation.benchmarks import BENCHMARKS, open_benchmark
 from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark

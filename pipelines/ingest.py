@@ -5,14 +5,17 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from prefect import flow, get_run_logger, task
 from prefect.events import emit_event
 from prefect.utilities.annotations import opaque
 
-from pipelines.growth import emit_growth
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.lock import dataset_lock
 from pipelines.runtime.progress import Progress, log_step, publish_table
@@ -22,7 +25,7 @@ from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.dataset.catalog import present_recipes
 from tasks.dataset.kept import kept_sentence
 from tasks.dataset.recipe import Recipe
-from tasks.footage.libraries import SKIP_REASONS
+from tasks.footage.search import SKIP_REASONS
 from tasks.ingest.cost import size_notice
 from tasks.ingest.ingest import prepare_ingest, run_ingest
 from tasks.ingest.outcome import IngestSummary, VideoOutcome, over_budget
@@ -34,6 +37,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+_deferred = ContextVar[ExitStack | None]("deferred", default=None)
+
 MAX_ROWS = 500
 """A table lists at most this many videos, rejected ones first."""
 
@@ -43,6 +48,26 @@ _FULL_RECIPE_NOTICE = (
     "this dataset stores every frame and its optical flow at full size, about 4 GB per minute of 1080p; "
     "--excerpts is enough for the default training, and far cheaper"
 )
+
+
+@contextmanager
+def growth_deferred() -> Iterator[None]:
+    """Emit the events of a block when it ends, also in an error, so that the masks do not compete with a training."""
+    with ExitStack() as events:
+        events.callback(_deferred.reset, _deferred.set(events))
+        yield
+
+
+def emit_growth(summary: dict[str, Any], dataset: str) -> None:
+    """Emit ``dataset.grown`` if footage was added."""
+    if not summary["num_ingested"]:
+        return
+    payload = {"dataset": dataset, "version": summary["version"], "num_ingested": summary["num_ingested"]}
+    emit = partial(emit_event, "dataset.grown", resource={"prefect.resource.id": f"dataset.{dataset}"}, payload=payload)
+    if events := _deferred.get():
+        events.callback(emit)
+    else:
+        emit()
 
 
 @flow(name="ingest-footage")

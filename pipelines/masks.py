@@ -16,11 +16,10 @@ from typing import Any
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.progress import ConsoleProgress
 from tasks.base.errors import ConfigError
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.prediction.spec import PredictorSpec
 from tasks.registry.versions import find_version
-from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions, SegmentProgress
 from tasks.segmentation.runs.segment import segment
 from tasks.storage.location import location
 from tasks.training.adaptation import AdaptationOptions

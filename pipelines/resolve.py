@@ -1,16 +1,15 @@
-"""Makes every open choice of a ``TrainingRequest`` once, into the one value that all steps of a training read."""
+"""What a training command asks for, and how each open choice is made once, into the run that all steps read."""
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Any, TypeVar
 
-from pipelines.request import Retraining, TrainingRequest, training_id_prefix
-from pipelines.runtime.environment import EXPERIMENTS
-from pipelines.runtime.preset import AUTO, default_preset
+from pipelines.runtime.environment import AUTO, EXPERIMENTS, MethodName, default_preset
 from pipelines.runtime.progress import log_step
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
@@ -19,11 +18,10 @@ from tasks.dataset.windows import WindowSample
 from tasks.experiment.config import ExperimentConfig, load_experiment, resolve_experiment
 from tasks.experiment.presets import Override, parse_overrides, read_preset
 from tasks.ingest.recipes import is_camera_sample
-from tasks.labelling.pseudo_labels import is_teacher_available
+from tasks.labelling import is_teacher_available
 from tasks.promotion.ledger import last_judged_version, read_decisions, runner_up
-from tasks.registry.bundled import REALTIME
 from tasks.registry.model_files import read_experiment
-from tasks.registry.registry import absolute_reference, find_damage, resolve_model
+from tasks.registry.registry import REALTIME, absolute_reference, find_damage, resolve_model
 from tasks.registry.versions import find_version, is_no_model
 from tasks.storage.location import location
 from tasks.training.data.teachers import TEACHERS
@@ -41,6 +39,8 @@ from tasks.training.state.interrupted import Pins, interrupted_pins, recorded_pi
 from tasks.training.state.job import TrainingRun, generated_id, pin_datasets
 from tasks.training.state.run_folder import Training, config_as_started
 
+_DEFAULT_METHOD: MethodName = "gwm"
+
 _Override = TypeVar("_Override", bound=str | Override)
 
 
@@ -53,6 +53,53 @@ _SHARED = ("teacher.preset", "teacher.max_frames", "data.held_out_percent", "dat
 
 MODEL_NAME = re.compile(r"\w[\w .\-]*")
 """Names that MLflow accepts: slashes and colons are part of its references, and quotes break its search queries."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Retraining:
+    """The registered name whose ``champion`` is challenged. With ``anew``, training does not start from it.
+
+    ``lost_champion`` takes the place of a champion whose files are missing or damaged.
+    """
+
+    name: str
+    champion: str | None = None
+    lost_champion: str | None = None
+    anew: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrainingRequest:
+    """A call of one of the three commands.
+
+    Attributes:
+        datasets: with their versions. None is that of the training that is resumed, or else the latest.
+        preset: ``AUTO`` is the champion's in a retraining, or else the default of ``method``.
+        refined_model: run the refinement stages of this model's own config, in place of a preset.
+        training_id: resume this training; by default, the same request resumes the same training.
+        workers: replaces ``GWM_TRAIN_WORKERS``.
+    """
+
+    datasets: Sequence[tuple[str, int | None]]
+    preset: str = AUTO
+    method: MethodName = _DEFAULT_METHOD
+    overrides: Sequence[str | Override] = ()
+    initial_model: str | None = None
+    refined_model: str | None = None
+    retraining: Retraining | None = None
+    training_id: str | None = None
+    register_as: str | None = None
+    workers: int | None = None
+
+    @property
+    def wants_best_masks(self) -> bool:
+        """Whether the user named no preset, method or model, and so expects no worse masks than without one."""
+        return self.preset == AUTO and self.method == _DEFAULT_METHOD and self.refined_model is None
+
+
+def training_id_prefix(model: str) -> str:
+    """Return the prefix of this model's retraining ids: a hash, as model names allow characters that ids do not."""
+    return f"retrain-{hashlib.sha256(model.encode()).hexdigest()[:12]}-"
 
 
 @dataclass(frozen=True, kw_only=True)

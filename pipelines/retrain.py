@@ -19,21 +19,25 @@ from prefect.runtime import flow_run
 
 from pipelines import training_steps as steps
 from pipelines.evaluate import BenchmarkName, require_benchmark
-from pipelines.growth import growth_deferred
-from pipelines.ingest import compare_footage, ingest_footage
-from pipelines.reports.training import describe_retraining, publish_retraining
-from pipelines.request import Retraining, TrainingRequest, training_id_prefix
-from pipelines.resolve import camera_overrides, experiment_of, suits_realtime
-from pipelines.runtime.environment import EXPERIMENTS, load_settings
+from pipelines.ingest import compare_footage, growth_deferred, ingest_footage
+from pipelines.resolve import (
+    Retraining,
+    TrainingRequest,
+    camera_overrides,
+    experiment_of,
+    suits_realtime,
+    training_id_prefix,
+)
+from pipelines.runtime.environment import AUTO, EXPERIMENTS, load_settings
 from pipelines.runtime.parameters import Natural, PresetOrAuto
-from pipelines.runtime.preset import AUTO
 from pipelines.runtime.retries import retried
+from pipelines.train import describe_retraining, publish_retraining
 from tasks.base.options import IngestPolicy, RecipeRequest
 from tasks.dataset.catalog import open_dataset
 from tasks.experiment.config import load_experiment
 from tasks.ingest.recipes import is_camera_sample
 from tasks.promotion.ledger import delete_rejected_versions, last_judged_version, new_share, read_decisions
-from tasks.registry.bundled import REALTIME
+from tasks.registry.registry import REALTIME
 from tasks.registry.versions import camera_model_name
 from tasks.training.state.run_folder import TakenOverError, discard_idle_trainings, discard_training, one_at_a_time
 

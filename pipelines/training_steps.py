@@ -15,18 +15,15 @@ from prefect import get_run_logger, task
 from prefect.events import emit_event
 
 from pipelines.evaluate import find_model, score_sequences
-from pipelines.request import TrainingRequest
-from pipelines.resolve import require_model_name, resolve
+from pipelines.resolve import TrainingRequest, require_model_name, resolve
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.progress import Progress, log_step
 from pipelines.runtime.retries import retried
 from tasks.base.errors import StorageError
 from tasks.base.text import plural
 from tasks.experiment.presets import Override
-from tasks.labelling.cache import describe_sample, label_datasets
-from tasks.labelling.head_labels import label_with_head
-from tasks.promotion.champion import offer_to_cameras, review_after_upgrade
-from tasks.promotion.choice import ModelChoice, choose_model
+from tasks.labelling import describe_sample, label_datasets, label_with_head
+from tasks.promotion.champion import ModelChoice, choose_model, offer_to_cameras, review_after_upgrade
 from tasks.promotion.evidence import BenchmarkScores, Evidence
 from tasks.promotion.ledger import apply_gate
 from tasks.promotion.record import DecisionRecord

@@ -13,7 +13,7 @@ from pipelines.runtime.progress import Progress, publish_table
 from pipelines.runtime.retries import retried
 from pipelines.training_steps import pin_version, train_preset
 from tasks.base.errors import ConfigError
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.evaluation.tuning import (
     NUM_SEGMENTS,
     PARAMETERS,

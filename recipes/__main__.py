@@ -27,9 +27,9 @@ from recipes.mask_refiner import train_mask_refiner
 from recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
 from recipes.object_features import train_object_features
 from tasks.base.errors import InputError
+from tasks.base.release import code_version
 from tasks.experiment.config import load_experiment
 from tasks.experiment.presets import Override
-from tasks.registry.code_version import code_version
 from tasks.registry.model_files import load_things_model, publish_copy
 from tasks.storage.location import location, prove_writable
 from tasks.training.driver.train import TrainingResult, train

@@ -27,7 +27,7 @@ from model.segments import soft_iou
 from recipes.data import pseudo_labelled_clips
 from recipes.small_networks import save_network, train_network
 from tasks.base.errors import InputError
-from tasks.review.local_edits.clicks import CLICK_INPUT_SIZE, build_network, click_input, network_inputs, roi_features
+from tasks.review.local_edits import CLICK_INPUT_SIZE, build_network, click_input, network_inputs, roi_features
 
 _FRAMES_PER_CLIP = 3
 _CLUSTERINGS_PER_FRAME = 6

@@ -13,8 +13,7 @@ from model.losses.instances import NUM_TARGETS, instance_loss, instance_targets
 from model.masks.regions import components
 from model.masks.resize import resize_area, resize_nearest
 from model.masks.shapes import Image
-from model.networks.foreground_network import CELL_PX
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import CELL_PX, InstanceNetwork
 from model.types import LossTerms
 from model.video.tracking.atlas import Tile, pack, tiles_of
 from recipes.cameras.crowds import Crowd, Kind, random_crowd

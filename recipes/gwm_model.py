@@ -42,12 +42,12 @@ from model.video.refinement import LearnedRefinement
 from recipes.small_networks import cached_labels, train_network
 from recipes.smoke import with_smoke
 from tasks.base.errors import InputError
+from tasks.base.release import code_version
 from tasks.experiment.config import ExperimentConfig
 from tasks.footage.discovery import discover
 from tasks.footage.frames import iterate_frames, probe
 from tasks.footage.search import FootageItem
 from tasks.prediction.spec import PredictorSpec
-from tasks.registry.code_version import code_version
 from tasks.registry.model_files import Provenance, load_model, save_model
 from tasks.storage.location import Location
 from tasks.weights.bundled import GWM_MODEL

@@ -14,7 +14,7 @@ from torch import Tensor
 from model.masks.regions import components
 from model.masks.resize import downscale
 from model.masks.shapes import Image, Mask
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import InstanceNetwork
 from model.video.predictor import FRAME_RATE
 from recipes.cameras.crowds import Kind, Sprite, drawn_kinds, sprite_of
 from recipes.crowd_samples import CrowdSample, crowd_loss, crowd_samples

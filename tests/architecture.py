@@ -28,7 +28,7 @@ PACKAGES = (
 
 SUBPACKAGES = {
     "training": ("data", "detector", "plans", "state", "loop", "driver", "adaptation"),
-    "segmentation": ("upgrade", "objects", "provenance", "measures", "results", "runs", "dataset"),
+    "segmentation": ("upgrade", "objects", "provenance", "results", "runs", "dataset"),
     "review": ("corrections", "predicted", "clip", "segmenter", "click", "local_edits", "propagation", "session"),
 }
 """The contents of the large packages, likewise."""

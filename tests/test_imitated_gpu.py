@@ -19,10 +19,10 @@ def check(folder: Path) -> None:
     from pipelines.runtime.environment import EXPERIMENTS
     from tasks.base.options import RecipeRequest
     from tasks.base.settings import Settings
-    from tasks.compute import devices
+    from tasks.compute import allocation
     from tasks.dataset.catalog import open_dataset
     from tasks.experiment.config import load_experiment
-    from tasks.labelling.cache import label_datasets
+    from tasks.labelling import label_datasets
     from tasks.prediction.clips import memory_clip, predict_clip
     from tasks.prediction.spec import PredictorSpec
     from tasks.promotion.verdict import judge_training
@@ -48,7 +48,7 @@ def check(folder: Path) -> None:
     pin = open_dataset(str(folder / "dataset")).pin
     settings = Settings(home=folder / "home", device="auto", ingest_actors=0, train_workers=0)
     experiment = load_experiment("gwm", EXPERIMENTS, ["optimisation.num_steps=2", "optimisation.global_batch_size=2"])
-    devices.usable_device = lambda device: str(DEVICE)
+    allocation.usable_device = lambda device: str(DEVICE)
     with OnDevice():
         label_datasets(experiment, [pin], settings)
         waits.clear()

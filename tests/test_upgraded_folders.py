@@ -22,7 +22,7 @@ from tasks.base.release import VERSION
 from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset
 from tasks.experiment.config import load_experiment
-from tasks.labelling.cache import label_datasets
+from tasks.labelling import label_datasets
 from tasks.promotion.champion import review_after_upgrade
 from tasks.promotion.ledger import roll_back
 from tasks.registry.versions import find_version, is_no_model

@@ -12,16 +12,14 @@ import numpy as np
 
 from benchmarks.scoreboard.clips import Clip
 from model.masks.shapes import Ids
-from pipelines.request import TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import TrainingRequest, resolve
 from tasks.base.options import RecipeRequest
 from tasks.base.settings import Settings
 from tasks.dataset.windows import Window
 from tasks.ingest.ingest import prepare_ingest, run_ingest
 from tasks.ingest.recipes import make_recipe
-from tasks.labelling.cache import label_datasets
-from tasks.labelling.pseudo_labels import predict_window
-from tasks.prediction.measurements import sharing_measurements
+from tasks.labelling import label_datasets, predict_window
+from tasks.prediction.pseudo_labels import sharing_measurements
 from tasks.prediction.spec import PredictorSpec
 from tasks.storage.location import location
 from tasks.training.data.teachers import teacher_key

@@ -17,7 +17,7 @@ from benchmarks.scoreboard.alterations import ALTERATIONS
 from benchmarks.scoreboard.cache import PREDICTOR, UNRELATED, code_digest, digest
 from benchmarks.scoreboard.clips import FOLDER_FPS, SETS_WITH_BOXES, SETS_WITH_TRACKS, Clip
 from tasks.base.settings import Settings
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.prediction.spec import PredictorSpec
 from tasks.registry.registry import resolve_model
 

@@ -9,8 +9,7 @@ from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.networks.foreground_network import CELL_PX
-from model.networks.instance_network import Instances
+from model.networks.foreground_network import CELL_PX, Instances
 from model.types import LossTerms
 
 NUM_TARGETS = 7

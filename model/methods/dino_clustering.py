@@ -15,8 +15,7 @@ from torch.nn import functional as F
 from model.clustering import k_means
 from model.errors import InputError
 from model.foreground.evidence import border_strip
-from model.foreground.features import FeatureSource
-from model.foreground.merging import AFFINITY_FLOOR
+from model.foreground.merging import AFFINITY_FLOOR, FeatureSource
 from model.types import Segmentation
 
 ClusteringAlgorithm = Literal["k-means", "spectral"]

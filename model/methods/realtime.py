@@ -16,8 +16,7 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.methods.base import Method, MethodConfig, PredictorKind
-from model.networks.foreground_network import ForegroundNetwork
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import ForegroundNetwork, InstanceNetwork
 from model.types import FramePair, LossTerms, PairPart, Segmentation
 
 NOT_TRAINABLE = "models of the method realtime can only segment: gwm train --experiment realtime trains a detector"
@@ -76,7 +75,7 @@ class InferenceOnly(Method):
 class RealtimeModel(InferenceOnly):
     """Stores a ``ForegroundNetwork`` as a model, with an ``InstanceNetwork`` if it was trained on crowds.
 
-    The network's input depends on its own output for earlier frames, so ``model.video.stream.Stream`` runs it.
+    The network's input depends on its own output for earlier frames, so ``model.video.realtime.Stream`` runs it.
     """
 
     def __init__(self, config: RealtimeConfig) -> None:

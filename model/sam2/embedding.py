@@ -15,8 +15,7 @@ from torch.nn import functional as F
 from model.masks.roi import Roi, padded_roi
 from model.masks.shapes import Ids, Image, Mask, Pixel, area
 from model.sam2.image import Features, Outlines, Point
-from model.sam2.memory import Memory
-from model.sam2.network import Sam2
+from model.sam2.network import Memory, Sam2
 
 _INPUT_SIZE = (448, 448)  # a multiple of the encoder's attention windows; smaller inputs are faster but less accurate
 _MASK_SIZE = (_INPUT_SIZE[0] // 4, _INPUT_SIZE[1] // 4)

@@ -11,14 +11,13 @@ MLflow::
 from model.video import pipelines, presets
 from model.video.cache import MeasurementCache
 from model.video.chunk import ChunkResult, Networks, Observer, Pipeline
-from model.video.config import PredictorConfig
 from model.video.cues.proposals import Proposals
 from model.video.flow import FlowConfig
 from model.video.predictor import FramePrediction, VideoPredictor
-from model.video.realtime import Realtime
+from model.video.presets import PredictorConfig
+from model.video.realtime import Realtime, StreamConfig
 from model.video.refinement import CrfRefinement, LearnedRefinement
 from model.video.spool import ProbabilitySpool
-from model.video.stream import StreamConfig
 from model.video.tracking.identities import TrackFilter
 from model.video.tracking.sam2 import Sam2Tracking
 from model.video.tracking.tracker import TrackerConfig

@@ -18,8 +18,7 @@ from model.masks.shapes import Image
 from model.masks.soft import resize_mask
 from model.methods.base import Method, Segmenter
 from model.methods.things import Things
-from model.networks.foreground_network import ForegroundNetwork
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import ForegroundNetwork, InstanceNetwork
 from model.optical_flow.estimator import OpticalFlowEstimator
 from model.sam2.network import Sam2
 from model.types import Segmentation

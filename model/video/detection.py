@@ -19,8 +19,7 @@ from model.masks.ids import MAX_ID
 from model.masks.resize import downscale
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
-from model.methods.detector import Detector
-from model.methods.detector_network import FrameDetector, tone_of
+from model.methods.detector import Detector, FrameDetector, tone_of
 from model.networks.foreground_network import CELL_PX, NUM_CELL_PLANES, SIZE_MULTIPLE
 from model.networks.small_unet import folded
 from model.video.batching import batch_size, batches, in_parallel, on_device, uses_batches

@@ -18,8 +18,8 @@ from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import Stabiliser
 from model.video.footage import camera_image, zoomed_shift, zoomed_transform
 from model.video.objects import as_detections, find_objects, painted, scores_of, track_score, within
+from model.video.realtime import StreamFrame
 from model.video.registration import Shift, register
-from model.video.stream import StreamFrame
 from model.video.tracking.tracker import Tracker, TrackerConfig
 
 _NUM_SAMPLES = 9

@@ -13,7 +13,7 @@ from jaxtyping import Float
 from model.masks.boxes import Box, Boxes, box_areas, box_iou, intersections
 from model.masks.regions import Region
 from model.masks.shapes import Ids, Image
-from model.methods.detector_network import FrameDetector
+from model.methods.detector import FrameDetector
 from model.networks.foreground_network import CELL_PX, instances_in
 from model.video.tracking.detection import Detections, appearances_of, decode_boxes, find_peaks
 

@@ -23,7 +23,7 @@ from model.methods.base import Segmenter
 from model.video.batching import in_parallel
 from model.video.cache import MeasurementCache
 from model.video.chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, Reference, SegmentChunk
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from model.video.realtime import StreamIdentities, StreamTracks
 from model.video.refinement import refine_all
 from model.video.spool import FrameSpool

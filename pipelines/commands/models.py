@@ -1,14 +1,18 @@
-"""``gwm train``, ``gwm refine``, ``gwm evaluate`` and ``gwm retrain``."""
+"""The commands that train and score models, change the champion, and show its history."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from pipelines.commands.data import DatasetUri, Sources
 from pipelines.commands.options import JsonFile, OptionalModel
-from pipelines.commands.tables import print_facts, print_table
+from pipelines.commands.tables import print_facts, print_json, print_table
+
+if TYPE_CHECKING:
+    from tasks.promotion.record import DecisionRecord
+
 
 ModelReference = Annotated[
     str,
@@ -22,6 +26,9 @@ Sequences = Annotated[str | None, typer.Option(help="Score only these sequences 
 MergeFeatures = Annotated[str, typer.Option(help="Features for merging segments: decoder, colour, motion or dino.")]
 FeatureWeights = Annotated[str | None, typer.Option(help="DINO ViT weights: dino-vit-s8, a file or a URI.")]
 FeatureSha256 = Annotated[str | None, typer.Option(help="SHA-256 of the feature weights; required for a URI.")]
+
+Reason = Annotated[str, typer.Option(help="The reason, which is recorded for `gwm decisions`.", show_default=False)]
+Name = Annotated[str, typer.Argument(help="Name of the registered model.", show_default=False)]
 
 
 def train(
@@ -56,8 +63,7 @@ def train(
     If training is interrupted, the same command resumes it. For datasets with different frame gaps, such as FBMS59 and
     DAVIS2016, add --set data.gaps_from=recipe.
     """
-    from pipelines.runtime.environment import EXPERIMENTS
-    from pipelines.runtime.preset import AUTO
+    from pipelines.runtime.environment import AUTO, EXPERIMENTS
     from pipelines.train import paired, train_gwm
     from tasks.experiment.config import load_experiment
     from tasks.training.data.sources import scenes_for
@@ -237,3 +243,67 @@ def _copy_page(page: str, model: str) -> None:
 def split(names: str | None) -> list[str] | None:
     """Turn ``a,b,c`` into a list; None stays None."""
     return None if names is None else [name.strip() for name in names.split(",") if name.strip()]
+
+
+def promote(
+    model: Annotated[str, typer.Argument(help="models:/NAME/3 or models:/NAME@alias.", show_default=False)],
+    reason: Reason,
+) -> None:
+    """Make a model version the champion, overriding the promotion gate.
+
+    The replaced champion gets the alias models:/NAME@previous.
+    """
+    from pipelines.runtime.environment import load_settings
+    from tasks.promotion.ledger import promote as promote_model
+
+    _print_champion(promote_model(model, reason, load_settings()))
+
+
+def rollback(name: Name, reason: Reason = "rolled back") -> None:
+    """Restore the previous champion by swapping the aliases champion and previous."""
+    from pipelines.runtime.environment import load_settings
+    from tasks.promotion.ledger import roll_back
+
+    _print_champion(roll_back(name, reason, load_settings()))
+
+
+def decisions(
+    name: Name,
+    replay: Annotated[
+        bool, typer.Option("--replay", help="Recompute each decision from its recorded metrics and compare.")
+    ] = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print the complete records as JSON, with per-clip metrics.")
+    ] = False,
+) -> None:
+    """List the promotion decisions for a registered model, newest first, with their reasons."""
+    from pipelines.runtime.environment import load_settings
+    from tasks.base.errors import InputError
+    from tasks.promotion.ledger import read_decisions
+
+    records = read_decisions(name, load_settings())
+    if not records:
+        raise InputError(
+            f"no decision on {name!r}: expected a name that was given to gwm train --register or gwm retrain"
+        )
+    if as_json:
+        print_json([record.model_dump(mode="json") for record in records])
+        return
+    rows = []
+    for record in records:
+        row = {
+            "when (UTC)": f"{record.time:%Y-%m-%d %H:%M}",
+            "decided": record.kind,
+            "champion": record.challenger if record.promoted else record.champion,
+            "why": record.reason,
+        }
+        if replay:
+            again = record.replayed()
+            row["again"] = "" if again is None else "same" if again.promote == record.promoted else "DIFFERENT"
+        rows.append(row)
+    print_table(rows, title=f"decisions on {name}")
+
+
+def _print_champion(record: DecisionRecord) -> None:
+    before = f", in place of {record.champion}" if record.champion else ""
+    typer.echo(f"models:/{record.model}@champion is {record.challenger} now{before}")

@@ -53,7 +53,7 @@ def print_facts(facts: Mapping[str, Any], *, title: str) -> None:
 def print_ignored_files(counts: Mapping[str, int]) -> None:
     """List the ignored files by extension, so that the user notices if footage is among them."""
     from tasks.footage.files import IMAGE_EXTENSIONS
-    from tasks.footage.libraries import SKIP_REASONS  # imported late to keep --help fast
+    from tasks.footage.search import SKIP_REASONS  # imported late to keep --help fast
 
     by_cause = defaultdict[str, list[str]](list)
     for name in (name for name in counts if name not in SKIP_REASONS):

@@ -40,8 +40,7 @@ from pipelines.runtime.edits import (
     with_edits,
     without_references,
 )
-from pipelines.runtime.environment import load_settings
-from pipelines.runtime.preset import AUTO
+from pipelines.runtime.environment import AUTO, load_settings
 from pipelines.runtime.servers import WORK_POOL, given_variables, module
 from pipelines.runtime.upgrade import REMOVED_DEPLOYMENT, upgraded_parameters
 from tasks.base.credentials import redact

@@ -24,8 +24,7 @@ from model.errors import GwmError
 from pipelines.runtime import servers
 from pipelines.runtime.safeguards import require_readable_database
 from tasks.base.settings import Settings
-from tasks.compute.allocation import num_cpus, total_memory
-from tasks.compute.devices import gpu_problem
+from tasks.compute.allocation import gpu_problem, num_cpus, total_memory
 from tasks.decoding.session import confinement
 from tasks.storage.location import location, prove_writable, require_atomic_create
 from tasks.weights.catalogue import DINOV2_WEIGHTS, NAMED_WEIGHTS, SAM2_WEIGHTS, web_address

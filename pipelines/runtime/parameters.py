@@ -11,8 +11,7 @@ from typing import Annotated
 
 from pydantic import WithJsonSchema
 
-from pipelines.runtime.environment import EXPERIMENTS
-from pipelines.runtime.preset import AUTO
+from pipelines.runtime.environment import AUTO, EXPERIMENTS
 from tasks.experiment.config import available_presets
 
 

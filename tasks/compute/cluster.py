@@ -19,9 +19,8 @@ import ray
 from tasks.base.errors import ServiceError
 from tasks.base.release import VERSION, VERSION_VARIABLE
 from tasks.base.settings import START_SECONDS, Settings, job_environment, prepare_process
-from tasks.compute.allocation import available_memory, num_cpus
+from tasks.compute.allocation import available_memory, gpu_problem_of_worker, num_cpus, select_device
 from tasks.compute.contention import read_nodes
-from tasks.compute.devices import gpu_problem_of_worker, select_device
 from tasks.compute.driver import WORKER_VARIABLE, serving_workers
 from tasks.compute.ray_start import (
     local_token,

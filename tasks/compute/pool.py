@@ -15,11 +15,10 @@ from itertools import count, islice
 from typing import Any
 
 from tasks.base.settings import Settings
-from tasks.compute.actors import ActorGroup, Worker
 from tasks.compute.allocation import limited_threads
 from tasks.compute.cluster import ray_session
 from tasks.compute.contention import explained_waits
-from tasks.compute.scheduler import MAX_ATTEMPTS, Item, PoolResult, Scheduler
+from tasks.compute.scheduler import MAX_ATTEMPTS, ActorGroup, Item, PoolResult, Scheduler, Worker
 from tasks.compute.shared_paths import SharedPath, marked_folders, read_paths, require_visible
 from tasks.compute.shares import PoolResources
 

@@ -17,7 +17,7 @@ from tasks.base.errors import DatasetError
 from tasks.dataset.entries import entries_of, find_entries, read_entries, recipes_of_entries, videos_of_entries
 from tasks.dataset.recipe import Recipe
 from tasks.dataset.schema import require_frame_columns
-from tasks.dataset.snapshot import DatasetSnapshot, StoredVideo, WrittenShard
+from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot, StoredVideo, WrittenShard
 from tasks.dataset.tables import FRAMES_TABLE, find_table, open_table, table_exists, table_uri
 from tasks.storage.location import location
 
@@ -143,3 +143,19 @@ def totals(entries: pa.Table | None, added: Sequence[WrittenShard] = ()) -> dict
         "num_clips": pc.sum(pc.equal(shards["min.frame_index"], 0), min_count=0).as_py(),
         "num_frames": pc.sum(shards["num_records"], min_count=0).as_py(),
     }
+
+
+def earlier_state(now: DatasetSnapshot, pin: DatasetPin, recorded: datetime) -> DatasetSnapshot | None:
+    """Return the state of ``now`` that a record describes; None if it is about other footage, or its log is gone.
+
+    A record without a content hash is about this dataset if it has the same URI and was written after its creation.
+    """
+    if pin.content == now.pin.content:
+        return now
+    if not pin.content and (pin.uri != now.uri or recorded < now.created.replace(microsecond=0)):
+        return None
+    try:
+        then = now if pin.version == now.version else open_dataset(now.uri, pin.version)
+    except DatasetError:
+        return None
+    return then if pin.content in (None, then.pin.content) else None

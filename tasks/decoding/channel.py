@@ -46,6 +46,18 @@ SPEAKERS = ("FL", "FR", "FC", "LFE", "BL", "BR", "FLC", "FRC", "BC", "SL", "SR",
             "TBC", "TBR")  # fmt: skip
 """FFmpeg's names of the bits of a WAVE channel mask, the lowest first."""
 
+LIVE_PROTOCOLS = {
+    "rtsp": ("tcp", "rtsp"),
+    "rtsps": ("tcp,tls", "rtsp"),
+    "rtmp": ("rtmp,tcp", "flv"),
+    "rtmps": ("rtmp,tcp", "flv"),  # always through the tunnel of tls.py
+    "http": ("http,https,tcp,tls", "mpjpeg,mjpeg,mpegts,flv"),
+    "https": ("https,tcp,tls", "mpjpeg,mjpeg,mpegts,flv"),
+}
+"""By URL scheme, the only FFmpeg protocols and demuxers that a live stream may use. None of them reads playlists."""
+
+_PACKET_HEADER = struct.Struct(">d?I")
+
 
 class ChannelError(Exception):
     """The other process has ended, or sent an invalid message."""
@@ -312,3 +324,39 @@ class AudioChunk(NamedTuple):
     position: int
     samples: NDArray[np.int32]
     channel_mask: int = 0
+
+
+class PacketFormat(NamedTuple):
+    """The codec, ``h264`` or ``hevc``, and the frame size of packets."""
+
+    codec: str
+    width: int
+    height: int
+
+
+class Packet(NamedTuple):
+    """One compressed frame in Annex B form, and its presentation time. An I-frame includes the parameter sets."""
+
+    seconds: float
+    is_keyframe: bool
+    data: bytes
+
+
+def pack(packets: Iterable[Packet]) -> bytes:
+    """Serialise packets."""
+    return b"".join(
+        part
+        for each in packets
+        for part in (_PACKET_HEADER.pack(each.seconds, each.is_keyframe, len(each.data)), each.data)
+    )
+
+
+def unpack(data: bytes) -> list[Packet]:
+    """Return the packets of ``pack``. Raises struct.error if a header is incomplete."""
+    packets = []
+    at = 0
+    while at < len(data):
+        seconds, is_keyframe, length = _PACKET_HEADER.unpack_from(data, at)
+        at += _PACKET_HEADER.size + length
+        packets.append(Packet(seconds, is_keyframe, data[at - length : at]))
+    return packets

@@ -24,11 +24,10 @@ from numpy.typing import NDArray
 from model.masks.resize import scaled_size
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
-from tasks.decoding.channel import Link
+from tasks.decoding.channel import LIVE_PROTOCOLS, Link, Packet, PacketFormat, pack
 from tasks.decoding.colours import RgbConverter, assumed_colours
 from tasks.decoding.confinement import install
 from tasks.decoding.demuxer import Demuxer, video_stream
-from tasks.decoding.packets import LIVE_PROTOCOLS, Packet, PacketFormat, pack
 from tasks.decoding.remux import COPIED_CODECS, TICKS, PacketCopier, PacketEncoder
 from tasks.decoding.resampling import ClockOffset, Sampler, Timeline
 from tasks.decoding.tls import untrusted

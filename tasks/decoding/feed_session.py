@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from tasks.base.errors import FootageError
 from tasks.base.limits import DecodeLimits
-from tasks.decoding.packets import Packet, PacketFormat, pack, unpack
+from tasks.decoding.channel import Packet, PacketFormat, pack, unpack
 from tasks.decoding.session import DecodeSession
 from tasks.decoding.tls import verified_route
 

@@ -13,8 +13,7 @@ import numpy as np
 from av.bitstream import BitStreamFilterContext
 from numpy.typing import NDArray
 
-from tasks.decoding.channel import Link
-from tasks.decoding.packets import Packet, PacketFormat, unpack
+from tasks.decoding.channel import Link, Packet, PacketFormat, unpack
 from tasks.decoding.resampling import decoding_times, without_pauses
 
 TICKS = 90_000

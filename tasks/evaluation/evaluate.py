@@ -17,13 +17,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from model.foreground.features import FeatureSource
+from model.foreground.merging import FeatureSource
 from model.methods.dino_clustering import KeyClustering
 from model.video.chunk import Networks
 from model.video.predictor import VideoPredictor
 from tasks.base.errors import ConfigError, GwmError
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
-from tasks.compute.devices import usable_device
+from tasks.compute.allocation import usable_device
 from tasks.evaluation.benchmarks.files import check_annotations
 from tasks.evaluation.benchmarks.types import Benchmark, BenchmarkSequence
 from tasks.evaluation.job import ClusteringBaseline, EvaluationJob, at_network_size, choose_network_size
@@ -112,7 +113,7 @@ def evaluate(
     settings: Settings | None = None,
     parallel: int | None = None,
     reference: str | None = None,
-    on_progress: Callable[[int, int, str], None] = lambda done, total, note: None,
+    on_progress: OnProgress = no_progress,
 ) -> Evaluation:
     """Score a model on every sequence or still image of a benchmark.
 
@@ -155,7 +156,7 @@ def _score_all(
     settings: Settings,
     parallel: int | None,
     finished: Location,
-    on_progress: Callable[[int, int, str], None],
+    on_progress: OnProgress,
 ) -> list[SequenceResult]:
     """Return the result of every sequence, in the benchmark's order. The folder ``finished`` keeps each as a file."""
     files = {sequence.name: finished / sequence.name for sequence in benchmark.sequences}

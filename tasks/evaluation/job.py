@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field, replace
 
-from model.foreground.features import DinoFeatures, FeatureSource
+from model.foreground.merging import DinoFeatures, FeatureSource
 from model.methods.dino_clustering import ClusteringAlgorithm
 from model.video import presets
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from model.video.trained_method import TrainedMethod
 from tasks.base.errors import InputError
 from tasks.prediction.spec import PredictorSpec

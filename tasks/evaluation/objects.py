@@ -10,18 +10,24 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+import torch
+
+from model.metrics.video import average, region_similarity
 from tasks.base.errors import FootageError
 from tasks.base.local_paths import without_folder
 from tasks.base.release import stamped
 from tasks.base.settings import Settings
+from tasks.evaluation.benchmarks import open_benchmark
 from tasks.evaluation.benchmarks.types import ObjectSummary
 from tasks.evaluation.davis17 import Davis17
 from tasks.evaluation.mot import MotChallenge
 from tasks.evaluation.report import supervision_notes, with_nulls
 from tasks.evaluation.youtube_vis import YouTubeVis
 from tasks.prediction.spec import LoadedPredictor
+from tasks.segmentation.objects import read_clip_ids
 from tasks.segmentation.results.result_folder import POSTER_FILE
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentProgress
 from tasks.segmentation.runs.segment import segment
 from tasks.storage.location import Location, location
 from tasks.visualisation.pages import data_uri, render
@@ -126,3 +132,14 @@ def _on_local_disk(folder: Location) -> Iterator[Path]:
         for file in folder.list(recursive=True):
             (location(copy) / file.uri.removeprefix(f"{folder.uri}/")).write_bytes(file.read_bytes())
         yield Path(copy)
+
+
+def score_rendered_results(results: Path, root: Path, names: Sequence[str]) -> float:
+    """Return the headline J that ``evaluate`` gives the clips ``names`` of the rendered footage in ``root``."""
+    benchmark = open_benchmark("rendered", str(root), list(names))
+    scores = {}
+    for sequence in benchmark.sequences:
+        found = np.array([ids > 0 for ids in read_clip_ids(results / sequence.name)])
+        truth = np.array([sequence.annotation(frame) for frame in range(sequence.num_annotated)])
+        scores[sequence.name] = region_similarity(torch.from_numpy(found), torch.from_numpy(truth)).tolist()
+    return average(scores, benchmark.family.headline_protocol)

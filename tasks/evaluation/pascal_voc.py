@@ -15,7 +15,7 @@ from __future__ import annotations
 import hashlib
 import io
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import cv2
@@ -27,6 +27,7 @@ from torch.nn import functional as F
 
 from model.threads import prefetched
 from tasks.base.errors import DatasetError, FootageError, InputError
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.text import decode_text
 from tasks.decoding.annotations import WHITE, decode_labels
 from tasks.decoding.images import decode_image
@@ -74,7 +75,7 @@ def fine_tune_on_voc(
     settings: FineTuning | None = None,
     *,
     device: str = "cpu",
-    on_progress: Callable[[int, int, str], None] = lambda done, total, note: None,
+    on_progress: OnProgress = no_progress,
 ) -> VocScores:
     """Fine-tune the model's segmentation network with a new last layer on ``train``, and score it on ``val``.
 

@@ -24,8 +24,7 @@ from torch.nn import functional as F
 
 from model.foreground.choose import ForegroundRule, SegmentRoles, choose_grouping, foreground_of_two, group_mask
 from model.foreground.evidence import ClipEvidence, all_groupings, grouping_masks
-from model.foreground.features import FeatureSource
-from model.foreground.merging import merge_segments
+from model.foreground.merging import FeatureSource, merge_segments
 from model.metrics.image import f_beta_above, score_image, thresholds
 from model.metrics.video import boundary_accuracy, region_similarity
 from model.threads import mapped

@@ -13,7 +13,7 @@ the alignment can be trusted.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
 from typing import cast, get_args
@@ -26,6 +26,7 @@ from model.foreground.choose import ForegroundRule, SegmentRoles, choose_groupin
 from model.foreground.merging import MergingName
 from model.foreground.similarity import semantic_affinity, semantic_alignment
 from model.metrics.video import region_similarity
+from tasks.base.progress import OnProgress, no_progress
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.registry.model_files import LoadedModel, load_model, publish_copy
@@ -62,7 +63,7 @@ def score_options(
     by: MergingFeatures,
     *,
     device: str = "cpu",
-    on_progress: Callable[[int, int, str], None] = lambda done, total, note: None,
+    on_progress: OnProgress = no_progress,
 ) -> list[TunedOption]:
     """Return the options of a model's object channel, foreground rule and merging, with their alignment on a dataset.
 

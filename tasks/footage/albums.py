@@ -14,11 +14,9 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from tasks.base.errors import FootageError
-from tasks.footage.discovery import Discovery, count_extensions, find_stacks
-from tasks.footage.files import base_name, list_images
+from tasks.footage.discovery import Discovery, clip_names, count_extensions, find_stacks
+from tasks.footage.files import base_name, list_images, range_of, range_uri, whole_uri
 from tasks.footage.images import DecodedFile, ImageDecoder
-from tasks.footage.names import clip_names
-from tasks.footage.parts import range_of, range_uri, whole_uri
 from tasks.footage.search import FootageItem, is_davis_sequence
 from tasks.footage.shots import show_same_scene
 

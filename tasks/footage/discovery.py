@@ -1,4 +1,4 @@
-"""Discovers the clips in files, folders, DAVIS roots, globs and URIs.
+"""Discovers and names the clips in files, folders, DAVIS roots, globs and URIs.
 
 The first rule that matches a source decides how it is read:
 
@@ -9,10 +9,10 @@ The first rule that matches a source decides how it is read:
 - A folder of videos is searched recursively. Images next to videos are skipped; ``split_albums`` adds the photos
   among them.
 - A folder of images is one clip, with the files in natural order as its frames.
-- ``parts.py`` has the URIs of one video stream of a file, and of a range of a folder's images.
+- ``files.py`` has the URIs of one video stream of a file, and of a range of a folder's images.
 - Every match of a glob is read by these rules, but a matched file needs a known extension.
 
-A search skips and counts the project's own outputs, folders of thumbnails or deleted files (``libraries.py``), and
+A search skips and counts the project's own outputs, folders of thumbnails or deleted files (``search.py``), and
 files without a video or image extension.
 
 A frame folder below ``JPEGImages`` has its annotations, if any, at the same relative path below ``Annotations``.
@@ -20,16 +20,20 @@ A frame folder below ``JPEGImages`` has its annotations, if any, at the same rel
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import re
+import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
+from pathlib import PurePosixPath
 
 import numpy as np
 
-from tasks.base.credentials import conceal
+from tasks.base.credentials import conceal, reveal
 from tasks.base.errors import (
     FootageError,
     InputError,
@@ -38,11 +42,25 @@ from tasks.base.errors import (
     describe_all,
     describe_unavailable,
 )
+from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
-from tasks.footage.files import IMAGE_EXTENSIONS, base_name, extension, natural_key
+from tasks.footage.files import (
+    IMAGE_EXTENSIONS,
+    VIDEO_EXTENSIONS,
+    base_name,
+    extension,
+    natural_key,
+    range_of,
+    stream_of,
+    stream_uri,
+    whole_uri,
+)
+from tasks.footage.frames import further_streams
 from tasks.footage.images import ImageDecoder
-from tasks.footage.names import clip_names
 from tasks.footage.search import FootageItem, Search, is_stream
+
+MAX_CLIP_NAME_BYTES = 120
+"""File systems allow 255 bytes for a name; this leaves room for a prefix and an extension."""
 
 _logger = logging.getLogger(__name__)
 
@@ -57,6 +75,68 @@ _SMALL_SIDE = 32
 
 File = tuple[str, str | None]
 """A URI, and the folder that its links must stay in."""
+
+_THREADS = 8  # hides the latency of remote storage
+
+
+def clip_names(uris: Iterable[str]) -> Mapping[str, str]:
+    """Return a unique name for every URI.
+
+    The name is the file's stem. Colliding stems are prefixed with their folder's name, and if they still collide, get
+    a hash of the URI instead. Collisions ignore case, and the names do not depend on the order of the URIs.
+    """
+    names = {uri: _safe(_stem(uri)) for uri in uris}
+    for rename in (_name_with_folder, _hashed_name):
+        counts = Counter(map(str.casefold, names.values()))
+        names = {uri: rename(uri) if counts[name.casefold()] > 1 else name for uri, name in names.items()}
+    return names
+
+
+def possible_names(uris: Iterable[str]) -> Callable[[str], tuple[str, ...]]:
+    """Return a function that lists candidate names for a clip, best first, for use where some may be taken already.
+
+    The candidates are the stem, the stem prefixed with more and more parent folders, the stem with its extension, and a
+    unique name with a hash. Candidates that another of the clips could also use come last.
+    """
+    counts = Counter(name.casefold() for uri in uris for name in _longer_names(uri))
+    return lambda uri: tuple(sorted(_longer_names(uri), key=lambda name: counts[name.casefold()] > 1))
+
+
+def _longer_names(uri: str) -> tuple[str, ...]:
+    folders = [part for part in PurePosixPath(uri).parent.parts if part.strip("/") and not part.endswith(":")]
+    stem = _stem(uri)
+    longer = ["_".join([*folders[len(folders) - count :], stem]) for count in range(len(folders) + 1)]
+    longer.append(base_name(uri).replace(".", "_") + _part_name(uri))
+    readable = [_safe(name) for name in longer if len(name.encode()) <= MAX_CLIP_NAME_BYTES]
+    return tuple(dict.fromkeys([*readable, _hashed_name(uri)]))
+
+
+def _name_with_folder(uri: str) -> str:
+    return _safe(f"{PurePosixPath(uri).parent.name}_{_stem(uri)}")
+
+
+def _stem(uri: str) -> str:
+    name = base_name(uri)
+    stem = name.rpartition(".")[0] if extension(uri) in VIDEO_EXTENSIONS | IMAGE_EXTENSIONS else name
+    return stem + _part_name(uri)
+
+
+def _part_name(uri: str) -> str:
+    if uri == whole_uri(uri):
+        return ""
+    return f"_{_stem(names[0])}" if (names := range_of(uri)) else f"_stream{stream_of(uri)}"
+
+
+def _hashed_name(uri: str) -> str:
+    return f"{_safe(_stem(uri))}-{hashlib.sha256(reveal(uri).encode()).hexdigest()[:8]}"
+
+
+def _safe(name: str) -> str:
+    """Keep letters, their marks and digits of any script, ``-``, ``_`` and inner dots; anything else becomes ``_``."""
+    name = unicodedata.normalize("NFC", name)
+    marks = "".join(each for each in name if unicodedata.category(each).startswith("M"))
+    cleaned = re.sub(rf"[^\w.\-{marks}]+", "_", name).strip("._-")
+    return cleaned.encode()[:MAX_CLIP_NAME_BYTES].decode(errors="ignore") or "clip"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -168,3 +248,24 @@ def _follows(first: str, second: str) -> bool:
 def count_extensions(uris: Iterable[str]) -> dict[str, int]:
     """Count files by their extension, the most frequent first."""
     return dict(Counter(extension(uri) or "without an extension" for uri in uris).most_common())
+
+
+def stream_item(video: FootageItem, index: int) -> FootageItem:
+    """Return the clip of a further stream. The stream that players show keeps the name and the URI of the file."""
+    return replace(video, uri=stream_uri(video.uri, index), clip=f"{video.clip}_stream{index}")
+
+
+def split_streams(found: Discovery, limits: DecodeLimits) -> Discovery:
+    """Return a discovery in which the further streams of each video follow it."""
+
+    def clips_of(item: FootageItem) -> list[FootageItem] | Rejection:
+        try:
+            return [item, *(stream_item(item, index) for index in further_streams(item, limits))]
+        except FootageError as error:
+            return Rejection(source=item.uri, reason=error.reason, detail=error.detail)
+
+    with ThreadPoolExecutor(_THREADS) as threads:
+        outcomes = list(threads.map(clips_of, found.items))
+    items = {item.uri: item for each in outcomes if isinstance(each, list) for item in each}
+    unread = (each for each in outcomes if isinstance(each, Rejection))
+    return replace(found, items=tuple(items.values()), rejections=(*found.rejections, *unread))

@@ -1,6 +1,9 @@
-"""Lists and opens footage files through fsspec.
+"""Lists and opens footage files through fsspec, and names the clips that are only a part of a file or a folder.
 
-Every failure is raised as ``FootageError``, so it rejects one input and does not end the run.
+Every failure is raised as ``FootageError``, so it rejects one input, not the run. The URIs of parts::
+
+    /dashcam/a.mkv#stream=1                 a further video stream, by its index in the file
+    /phone#frames=IMG_12.jpg,IMG_40.jpg     the images of a folder from the first to the last
 """
 
 from __future__ import annotations
@@ -8,13 +11,14 @@ from __future__ import annotations
 import os
 import re
 import stat
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain, takewhile
 from pathlib import Path
 from typing import Any, BinaryIO
-from urllib.parse import urlsplit
+from urllib.parse import quote, unquote, urlsplit
 from weakref import WeakKeyDictionary
 
 from fsspec.implementations.local import LocalFileSystem
@@ -23,9 +27,10 @@ from fsspec.utils import glob_translate
 from tasks.base.errors import FootageError, Rejection, RejectionReason, printable
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.raw_streams import RAW_EXTENSIONS
-from tasks.footage.parts import range_of, whole_uri
 from tasks.storage.filesystems import fsspec_view
 from tasks.storage.retries import is_folder_missing, is_transient
+
+_PART = re.compile(r"#(?:stream=(?P<stream>\d{1,4})|frames=(?P<first>[\w.~%-]+),(?P<last>[\w.~%-]+))$")
 
 WILDCARDS = frozenset("*?[")
 VIDEO_EXTENSIONS = RAW_EXTENSIONS | frozenset({
@@ -42,6 +47,33 @@ IMAGE_EXTENSIONS = frozenset({
 
 _FILESYSTEMS: WeakKeyDictionary[BinaryIO, tuple[Any, str]] = WeakKeyDictionary()
 """The file system and the path of every open file. An archive is closed when its file system is garbage-collected."""
+
+_CHUNK_BYTES = 1 << 20
+
+
+def whole_uri(uri: str) -> str:
+    """Return the URI of the file or folder that holds a clip."""
+    return uri[: part.start()] if "#" in uri and (part := _PART.search(uri)) else uri
+
+
+def stream_uri(video: str, index: int) -> str:
+    """Return the URI of one video stream of a file."""
+    return f"{video}#stream={index}"
+
+
+def stream_of(uri: str) -> int | None:
+    """Return the index of the stream that a URI names; None stands for the one that players show."""
+    return int(part["stream"]) if (part := _PART.search(uri)) and part["stream"] else None
+
+
+def range_uri(folder: str, first_name: str, last_name: str) -> str:
+    """Return the URI of consecutive images of a folder."""
+    return f"{folder}#frames={quote(first_name)},{quote(last_name)}"
+
+
+def range_of(uri: str) -> tuple[str, str] | None:
+    """Return the names of the first and the last image that a URI names; None stands for all."""
+    return (unquote(part["first"]), unquote(part["last"])) if (part := _PART.search(uri)) and part["first"] else None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -276,3 +308,30 @@ def _why_outside(real: str, uri: str, within: str | None) -> str | None:
         f"{uri} leads to {real}, out of {within}; expected footage inside that folder. "
         "If you trust its links, set GWM_DECODE_FOLLOW_LINKS=true"
     )
+
+
+@contextmanager
+def seekable(stream: BinaryIO, limits: DecodeLimits, name: str) -> Iterator[BinaryIO]:
+    """Yield the stream itself, or a temporary copy if its server does not support range requests."""
+    with stream:
+        check_size(stream, name, limits)
+        if can_seek(stream):
+            yield stream
+            return
+        with tempfile.TemporaryFile() as copy:
+            with reading(name):
+                while chunk := stream.read(_CHUNK_BYTES):  # a server may send data without end
+                    limits.check_bytes(copy.tell() + len(chunk), f"{name}, of which more may follow,")
+                    copy.write(chunk)
+            copy.seek(0)
+            yield copy
+
+
+def can_seek(stream: BinaryIO) -> bool:
+    """Test by seeking: fsspec's HTTP streams claim to be seekable and then raise ValueError."""
+    try:
+        stream.seek(0, os.SEEK_END)
+        stream.seek(0)
+    except (OSError, ValueError):
+        return False
+    return True

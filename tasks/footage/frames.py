@@ -27,11 +27,9 @@ from tasks.base.settings import Settings
 from tasks.decoding.channel import AudioChunk, VideoInfo, common_levels
 from tasks.decoding.resampling import Span, resample
 from tasks.decoding.session import DecodeSession
-from tasks.footage.files import base_name, list_images, open_footage
+from tasks.footage.files import base_name, list_images, open_footage, seekable, stream_of
 from tasks.footage.images import ImageDecoder
-from tasks.footage.parts import stream_of
 from tasks.footage.search import FootageItem
-from tasks.footage.seekable import seekable
 
 _logger = logging.getLogger(__name__)
 

@@ -22,11 +22,20 @@ from tasks.base.errors import FootageError, InputError, TransientStorageError
 from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.footage.discovery import discover
-from tasks.footage.files import base_name, check_size, child_uri, is_web, list_images, open_footage, reading
+from tasks.footage.files import (
+    base_name,
+    can_seek,
+    check_size,
+    child_uri,
+    is_web,
+    list_images,
+    open_footage,
+    reading,
+    stream_of,
+    whole_uri,
+)
 from tasks.footage.frames import further_streams
-from tasks.footage.parts import stream_of, whole_uri
 from tasks.footage.search import FootageItem
-from tasks.footage.seekable import can_seek
 from tasks.storage.filesystems import fsspec_view
 from tasks.storage.hashing import read_digest
 

@@ -16,8 +16,7 @@ from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.decoding.channel import Levels
 from tasks.decoding.session import DecodeSession
-from tasks.footage.files import base_name, check_size, open_footage, reading
-from tasks.footage.seekable import can_seek
+from tasks.footage.files import base_name, can_seek, check_size, open_footage, reading
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

@@ -19,13 +19,13 @@ from typing import Protocol, TypeVar
 from model.masks.resize import scaled_size
 from model.threads import mapped
 from tasks.base.errors import FootageError, InputError
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.base.text import clock_time
 from tasks.compute.pool import run_pool
 from tasks.compute.scheduler import PoolResult
-from tasks.dataset.delivery import Outbox
 from tasks.dataset.recipe import Recipe
-from tasks.dataset.writer import FrameRow, write_video
+from tasks.dataset.writer import FrameRow, Outbox, write_video
 from tasks.decoding.channel import VideoInfo
 from tasks.footage.frames import DecodeOptions, probe
 from tasks.footage.search import FootageItem
@@ -144,7 +144,7 @@ class Cost:
 
 
 def read_headers(
-    videos: Sequence[PlannedClip], recipe: Recipe | DecodeOptions, on_progress: Callable[[int, int], None] | None = None
+    videos: Sequence[PlannedClip], recipe: Recipe | DecodeOptions, on_progress: OnProgress = no_progress
 ) -> Mapping[str, ExpectedSize]:
     """Read the header of every video and return the results by source.
 
@@ -153,8 +153,7 @@ def read_headers(
     footage: dict[str, ExpectedSize] = {}
     for video, found in zip(videos, mapped(partial(_read, recipe=recipe), videos, _THREADS), strict=True):
         footage[video.source] = found
-        if on_progress:
-            on_progress(len(footage), len(videos))
+        on_progress(len(footage), len(videos))
     return footage
 
 

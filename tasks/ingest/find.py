@@ -26,13 +26,13 @@ from pathlib import Path, PurePosixPath
 from fsspec.utils import glob_translate
 
 from tasks.base.errors import FootageError, InputError, Rejection, StorageError, describe_unavailable
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.dataset.snapshot import StoredVideo
 from tasks.footage.albums import find_albums, interleaved_series
 from tasks.footage.discovery import discover
-from tasks.footage.libraries import ALBUMS, INTERLEAVED
-from tasks.footage.parts import whole_uri
-from tasks.footage.search import FootageItem, source_uri
+from tasks.footage.files import whole_uri
+from tasks.footage.search import ALBUMS, INTERLEAVED, FootageItem, source_uri
 from tasks.ingest.hashes import HashCache, Hashed, identify
 from tasks.ingest.plan import WantedVideo
 from tasks.storage.filesystems import fsspec_view
@@ -41,9 +41,6 @@ from tasks.storage.retries import with_retries
 logger = logging.getLogger(__name__)
 
 _LOOKUP_THREADS = 16  # existence checks are I/O-bound
-
-HashProgress = Callable[[int, int], None]
-"""Called with the number of videos hashed so far and their total."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,7 +55,7 @@ class FoundFootage:
 def find_footage(
     sources: Sequence[str],
     hashes: HashCache,
-    on_progress: HashProgress | None = None,
+    on_progress: OnProgress = no_progress,
     *,
     retry: bool = False,
     exclude: Sequence[str] = (),
@@ -93,8 +90,7 @@ def find_footage(
                 identified[result.video.item.uri] = result
             else:
                 rejections.append(result)
-            if on_progress:
-                on_progress(next(numbers), len(found.items))
+            on_progress(next(numbers), len(found.items))
 
         identify(left, hashes, take, settings)
         hashes.save()

@@ -27,10 +27,10 @@ from tasks.compute.cluster import ray_session, resources
 from tasks.compute.pool import run_pool
 from tasks.compute.scheduler import PoolResult
 from tasks.compute.shares import Needs
+from tasks.footage.discovery import stream_item
 from tasks.footage.frames import further_streams
 from tasks.footage.identity import read_content, stamp_of, stamps_of, stream_id
 from tasks.footage.search import FootageItem
-from tasks.footage.streams import stream_item
 from tasks.ingest.plan import WantedVideo
 from tasks.storage.location import location
 

@@ -18,6 +18,7 @@ from dataclasses import replace
 
 from tasks.base.errors import DatasetError, InputError, describe_all, describe_unavailable
 from tasks.base.options import IngestPolicy
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.compute.pool import run_pool
 from tasks.compute.shares import PoolResources
@@ -28,7 +29,7 @@ from tasks.dataset.recipe import Recipe
 from tasks.dataset.rejections import forget_rejected, read_rejected, record_rejected
 from tasks.dataset.snapshot import StoredVideo
 from tasks.ingest.cost import settings_for
-from tasks.ingest.find import HashProgress, find_footage, missing_sources
+from tasks.ingest.find import find_footage, missing_sources
 from tasks.ingest.hashes import HashCache
 from tasks.ingest.outcome import IngestSummary, OnVideo, VideoOutcome, outcomes_of_plan
 from tasks.ingest.plan import IngestPlan, PlannedVideo, plan_ingest
@@ -51,7 +52,7 @@ def prepare_ingest(
     *,
     policy: IngestPolicy | None = None,
     read_only: bool = False,
-    on_progress: HashProgress | None = None,
+    on_progress: OnProgress = no_progress,
     settings: Settings | None = None,
 ) -> IngestPlan:
     """Hash the footage in ``sources``, compare it with the dataset and its rejections, and plan each video.

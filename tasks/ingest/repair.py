@@ -20,13 +20,12 @@ from tasks.compute.allocation import use_threads
 from tasks.compute.pool import run_pool
 from tasks.compute.scheduler import PoolResult
 from tasks.dataset.catalog import clip_times, present_videos
-from tasks.dataset.delivery import Outbox
 from tasks.dataset.kept import SAME_TIME_SECONDS
 from tasks.dataset.publish import publish, remove_videos
 from tasks.dataset.rows import damaged_shards
 from tasks.dataset.snapshot import StoredClip, StoredVideo, WrittenShard
 from tasks.dataset.tables import FRAMES_TABLE
-from tasks.dataset.writer import VideoLabel, write_video
+from tasks.dataset.writer import Outbox, VideoLabel, write_video
 from tasks.footage.frames import DecodeOptions, Frame, iterate_frames, probe
 from tasks.footage.identity import check_source
 from tasks.footage.search import FootageItem

@@ -21,17 +21,15 @@ from tasks.base.errors import FootageError, Rejection, StorageError, TransientSt
 from tasks.base.limits import DecodeLimits
 from tasks.base.options import ShotDetection
 from tasks.base.settings import Settings
-from tasks.compute.allocation import use_threads
+from tasks.compute.allocation import usable_device, use_threads
 from tasks.compute.cluster import resources
-from tasks.compute.devices import usable_device
 from tasks.compute.pool import pool_session
 from tasks.compute.shares import Needs, PoolResources
 from tasks.dataset.clips import ClipFacts, ClipObserver
-from tasks.dataset.delivery import Outbox
 from tasks.dataset.recipe import Recipe
 from tasks.dataset.snapshot import StoredVideo, WrittenShard
 from tasks.dataset.tables import FRAMES_TABLE
-from tasks.dataset.writer import FrameRow, VideoLabel, remove_abandoned, require_length, write_video
+from tasks.dataset.writer import FrameRow, Outbox, VideoLabel, remove_abandoned, require_length, write_video
 from tasks.footage.frames import DecodeOptions, Frame, iterate_frames, probe
 from tasks.footage.identity import require_unchanged, stamp_of
 from tasks.footage.search import FootageKind

@@ -20,11 +20,11 @@ from numpy.typing import NDArray
 
 from model.masks.regions import Region, components, regions_in
 from model.masks.shapes import Ids, Image
+from tasks.base.progress import OnProgress, visit
 from tasks.dataset.masks import read_objects
 from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot
 from tasks.inspection.detection_frames import SPLITS, Selection, TimedFrame
-from tasks.inspection.visit import Progress, visit
 from tasks.storage.location import Location
 from tasks.visualisation.pictures import contact_sheet, jpeg_bytes, object_colour
 
@@ -86,7 +86,7 @@ _Labelled = tuple[TimedFrame, list[Outline]]
 
 
 def write_detection(
-    snapshot: DatasetSnapshot, selection: Selection, target: Location, output: str, on_progress: Progress
+    snapshot: DatasetSnapshot, selection: Selection, target: Location, output: str, on_progress: OnProgress
 ) -> int:
     """Write the missing frames, then the files that trainers open; return the number of parts that lacked any."""
     parts = selection.parts

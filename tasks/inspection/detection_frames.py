@@ -19,13 +19,13 @@ from scipy.cluster.hierarchy import DisjointSet
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import iou
 from tasks.base.errors import DatasetError, InputError
+from tasks.base.progress import OnProgress, visit
 from tasks.base.text import plural
 from tasks.dataset.clips import read_clips
 from tasks.dataset.masks import read_masks, read_objects
 from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
-from tasks.inspection.visit import Progress, visit
-from tasks.segmentation.measures import Seen, measure, small
+from tasks.segmentation.objects import Seen, measure, small
 
 SPLITS = ("train", "valid", "test")
 DEFAULT_MAX_FRAMES = 2000
@@ -77,7 +77,7 @@ class Selection:
         ]
 
 
-def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: Progress) -> Selection:
+def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: OnProgress) -> Selection:
     """Choose and split the frames of a snapshot with masks. Raises DatasetError if a split would be empty."""
     if max_frames < len(SPLITS):
         raise InputError(f"max_frames={max_frames}: expected at least 3, one each for train, valid and test")

@@ -36,6 +36,7 @@ from numpy.typing import NDArray
 
 from tasks.base.errors import DatasetError, InputError, StorageError
 from tasks.base.local_paths import hide_path
+from tasks.base.progress import OnProgress, no_progress, visit
 from tasks.base.release import VERSION, refuse_newer
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
@@ -44,7 +45,6 @@ from tasks.dataset.schema import flow_column
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip, StoredShard
 from tasks.inspection.detection import DETECTION_FORMATS, write_detection
 from tasks.inspection.detection_frames import DEFAULT_MAX_FRAMES, select_frames
-from tasks.inspection.visit import Progress, no_progress, visit
 from tasks.storage.hashing import hash_bytes
 from tasks.storage.location import Location, prove_writable
 
@@ -87,7 +87,7 @@ def export_dataset(
     masks: str | None = None,
     max_tar_bytes: int = DEFAULT_TAR_BYTES,
     max_frames: int | None = None,
-    on_progress: Progress = no_progress,
+    on_progress: OnProgress = no_progress,
 ) -> ExportSummary:
     """Write a version of a dataset into ``target``, which must be empty or contain the same export, unfinished.
 
@@ -116,7 +116,7 @@ def _export_clips(
     output: str,
     gaps: tuple[int, ...],
     max_tar_bytes: int,
-    on_progress: Progress,
+    on_progress: OnProgress,
 ) -> ExportSummary:
     if output == "webdataset":
         parts = tar_parts(snapshot.clips, gaps, max_tar_bytes)
@@ -142,7 +142,7 @@ def _export_clips(
 
 
 def _export_detection(
-    snapshot: DatasetSnapshot, target: Location, output: str, max_frames: int | None, on_progress: Progress
+    snapshot: DatasetSnapshot, target: Location, output: str, max_frames: int | None, on_progress: OnProgress
 ) -> ExportSummary:
     selection = select_frames(snapshot, DEFAULT_MAX_FRAMES if max_frames is None else max_frames, on_progress)
     names = [f"{split}/{frame.name}" for split, frames in selection.splits.items() for frame in frames]

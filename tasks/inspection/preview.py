@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 from model.masks.shapes import Image
 from tasks.base.errors import DatasetError
 from tasks.base.local_paths import without_folder
+from tasks.base.progress import OnProgress, no_progress, visit
 from tasks.base.text import clock_time
 from tasks.dataset.flow_codec import decode_flow
 from tasks.dataset.masks import read_objects, with_masks
@@ -21,7 +22,6 @@ from tasks.dataset.recipe import flow_frames
 from tasks.dataset.rows import read_rows, time_range
 from tasks.dataset.schema import flow_column
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
-from tasks.inspection.visit import Progress, no_progress, visit
 from tasks.storage.location import Location
 from tasks.visualisation.pages import data_uri, render
 from tasks.visualisation.pictures import contact_sheet, flow_picture, flow_wheel, jpeg_bytes, objects_overlay, overlay
@@ -56,7 +56,7 @@ class ClipPreview:
 
 
 def write_preview(
-    snapshot: DatasetSnapshot, out: Location, *, max_clips: int, on_progress: Progress = no_progress
+    snapshot: DatasetSnapshot, out: Location, *, max_clips: int, on_progress: OnProgress = no_progress
 ) -> Location:
     """Write the page to ``out`` if that ends in ``.html``, else into the folder ``out``; return its location.
 

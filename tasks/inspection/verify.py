@@ -29,6 +29,7 @@ import cv2
 import numpy as np
 
 from tasks.base.errors import DatasetError, FootageError, GwmError, InputError, StorageError
+from tasks.base.progress import OnProgress, no_progress, visit
 from tasks.base.settings import Settings
 from tasks.base.text import plural
 from tasks.compute.allocation import use_threads
@@ -49,7 +50,6 @@ from tasks.footage.search import FootageItem
 from tasks.ingest.repair import from_time, stored_options
 from tasks.ingest.rows import frame_rows
 from tasks.ingest.worker import IngestJob, estimator_of, rebuild_pool
-from tasks.inspection.visit import Progress, no_progress, visit
 from tasks.storage.hashing import read_digest
 from tasks.storage.location import Location, location
 
@@ -124,7 +124,7 @@ def verify_dataset(
     sample: str = "1%",
     seed: int = 0,
     weights: str | None = None,
-    on_progress: Progress = no_progress,
+    on_progress: OnProgress = no_progress,
 ) -> VerifyReport:
     """Check all shards of a version, and rebuild a sample of its videos in Ray actors.
 
@@ -233,7 +233,7 @@ def _rebuild(
     videos: Sequence[StoredVideo],
     settings: Settings,
     weights: str | None,
-    on_progress: Progress,
+    on_progress: OnProgress,
 ) -> list[VideoCheck]:
     checks: list[VideoCheck] = []
 

@@ -10,8 +10,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.methods.detector import Detector
-from model.methods.detector_network import FrameDetector, decoded_cells
+from model.methods.detector import Detector, FrameDetector, decoded_cells
 from model.methods.realtime import RealtimeModel
 from model.networks.foreground_network import CELL_PX, NUM_FEATURES, ForegroundNetwork
 from model.networks.small_unet import folded

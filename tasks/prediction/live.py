@@ -15,8 +15,7 @@ from model.video.detector_stream import DetectorStream
 from model.video.familiarity import UNKNOWN_SCENE, FieldMonitor
 from model.video.foreground import ForegroundDetection
 from model.video.predictor import VideoPredictor
-from model.video.realtime import Realtime
-from model.video.stream import Stream, StreamConfig
+from model.video.realtime import Realtime, Stream, StreamConfig
 from tasks.base.errors import InputError
 from tasks.base.settings import Settings
 from tasks.footage.arrays import check_frame_rate, rgb_frame

@@ -17,25 +17,22 @@ from model.methods.detector import DetectorConfig
 from model.methods.first_student import FirstStudent
 from model.methods.realtime import RealtimeModel, StudentConfig
 from model.methods.things import Things
-from model.networks.foreground_network import DetectorNetwork, ForegroundNetwork
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import DetectorNetwork, ForegroundNetwork, InstanceNetwork
 from model.networks.mask_refiner import MaskRefiner
 from model.networks.small_unet import folded
 from model.optical_flow.estimator import OpticalFlowEstimator
 from model.video import presets
 from model.video.chunk import Networks, Pipeline
-from model.video.config import PredictorConfig
 from model.video.detection import Detection
 from model.video.pipelines import Guided
 from model.video.predictor import VideoPredictor
-from model.video.presets import DETECTOR
+from model.video.presets import DETECTOR, PredictorConfig
 from model.video.refinement import CrfRefinement
 from model.video.tracking.appearance import InstanceEmbedding
 from model.video.tracking.sam2 import Sam2Tracking
 from model.weights import load_state_dict
 from tasks.base.errors import ConfigError, WeightsError
 from tasks.base.settings import Settings
-from tasks.registry.bundled import NO_MODEL, realtime_files
 from tasks.registry.model_files import (
     LoadedModel,
     load_model,
@@ -44,7 +41,7 @@ from tasks.registry.model_files import (
     read_description,
     read_experiment,
 )
-from tasks.storage.downloads import OnBytes
+from tasks.registry.registry import NO_MODEL, realtime_files
 from tasks.storage.location import location
 from tasks.weights.bundled import (
     CLOSE_UP_NETWORK,
@@ -57,9 +54,9 @@ from tasks.weights.bundled import (
     THINGS_MODEL,
 )
 from tasks.weights.catalogue import DINOV2_WEIGHTS, SAM2_WEIGHTS
-from tasks.weights.fetch import fetch_weights
+from tasks.weights.features import read_sam2
+from tasks.weights.fetch import OnBytes, fetch_weights
 from tasks.weights.optical_flow import build_estimator
-from tasks.weights.sam2 import read_sam2
 
 logger = logging.getLogger(__name__)
 

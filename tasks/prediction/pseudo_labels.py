@@ -1,8 +1,10 @@
-"""Stores a teacher's predictions as pseudo-labels while they stream by."""
+"""What a predictor stores about a dataset's window: its pseudo-labels, and the measurements that the gate shares."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 
 import numpy as np
 from jaxtyping import Float, UInt8
@@ -10,9 +12,16 @@ from torch import Tensor
 
 from model.masks.resize import downscale, resize_area, resize_nearest, scaled_size
 from model.masks.shapes import Ids
-from model.video.predictor import FramePrediction
+from model.metrics.quality import Masks
+from model.video.cache import MeasurementCache
+from model.video.change import changes_in
+from model.video.predictor import FRAME_RATE, FramePrediction
+from tasks.dataset.frames import FrameReader
+from tasks.dataset.gate_cache import measurements_file, read_cached, write_cached
 from tasks.dataset.pseudo_labels import write_pseudo_labels
 from tasks.dataset.windows import Window
+from tasks.prediction.clips import stored_clip
+from tasks.prediction.spec import LoadedPredictor
 
 _LABEL_SIDE_PX = 512  # more than any method sees
 _IDS_SIDE_PX = 854  # and more than a detector does
@@ -50,3 +59,30 @@ def as_stored_ids(ids: Ids) -> Ids:
 
 def _levels(soft: Float[Tensor, "h w"]) -> UInt8[np.ndarray, "h w"]:
     return (255 * soft).round().byte().numpy()
+
+
+@contextmanager
+def sharing_measurements(loaded: LoadedPredictor, window: Window) -> Iterator[LoadedPredictor]:
+    """Provide the predictor with what others have measured in these frames, and afterwards store what it measured.
+
+    The file is replaced only if it was of little use, so it does not grow with the number of models. Pipelines
+    without DINOv2 are cheap, and share nothing.
+    """
+    if not loaded.spec.preset.pipeline.uses_objectness:
+        yield loaded
+        return
+    file = measurements_file(window)
+    cache = MeasurementCache(read_cached(file))
+    yield replace(loaded, predictor=loaded.predictor.with_cache(cache))
+    if cache.reused_fraction < 0.25:
+        write_cached(file, cache.to_bytes())
+
+
+def window_changes(
+    window: Window, frames: Sequence[int], objects: Masks | None = None
+) -> list[Float[np.ndarray, "h w"]]:
+    """Return the change of ascending frames, given by their index in the clip. See ``changes_in`` for ``objects``."""
+    reader = FrameReader.of_clip(window.dataset, window.clip)
+    rate = stored_clip(reader, 0, window.frames).frame_rate or FRAME_RATE
+    images = (reader.read_image(0, frame).permute(1, 2, 0).contiguous().numpy() for frame in window.frames)
+    return changes_in(images, [window.frames.index(frame) for frame in frames], rate, objects)

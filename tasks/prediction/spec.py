@@ -9,8 +9,8 @@ from typing import Any
 
 from model.optical_flow.estimator import OpticalFlowEstimator
 from model.video import presets
-from model.video.config import PredictorConfig
 from model.video.predictor import VideoPredictor
+from model.video.presets import PredictorConfig
 from model.video.tracking.identities import TrackFilter
 from tasks.base.options import ObjectOptions, check_max_pixels
 from tasks.base.release import RELEASE

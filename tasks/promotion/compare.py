@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
 import numpy as np
 
 from model.methods.detector import DetectorConfig
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.dataset.snapshot import DatasetPin
 from tasks.prediction.networks import preset_of_method
@@ -20,15 +21,15 @@ from tasks.promotion.decide import is_clear
 from tasks.promotion.evidence import Evidence, GateRule, Measure, MeasuredClip, Purpose
 from tasks.promotion.excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
 from tasks.promotion.scoring import MAX_AREA, MIN_AREA, scoring_of
-from tasks.registry.bundled import NO_MODEL, realtime_files
 from tasks.registry.cameras import can_stream
 from tasks.registry.model_files import ModelFiles
+from tasks.registry.registry import NO_MODEL, realtime_files
 from tasks.training.data.teachers import TEACHERS, head_key, teacher_key
 from tasks.training.plans import TrainingPlan
 
 Model = ModelFiles | None
 """None is the default pipeline."""
-OnProgress = Callable[[int, int], None]
+
 
 HEADS = ("cue", "objectness")
 """The values of ``MethodConfig.predictor`` of the models that run inside the default pipeline."""
@@ -56,7 +57,7 @@ class Comparison:
         plan: TrainingPlan,
         pins: Sequence[DatasetPin],
         settings: Settings,
-        on_progress: OnProgress = lambda done, total: None,
+        on_progress: OnProgress = no_progress,
         *,
         is_decisive: bool = True,
         known: Known | None = None,
@@ -76,6 +77,7 @@ class Comparison:
         self._settings = settings
         self._is_decisive = is_decisive
         self._on_progress = on_progress
+        self._num_compared = 0
         self._segmented = defaultdict[str, list[Segmented]](list)
         self._used_files = [measurements_file(each.segmented) for each in self.excerpts]
 
@@ -92,6 +94,7 @@ class Comparison:
         if self._bundled and baseline and can_stream(self.challenger) and can_stream(baseline):
             self.excerpts = [replace(each, is_streamed=True) for each in self.excerpts]
         clips = list[ComparedClip]()
+        self._num_compared = 0
         count = 0
         while True:
             done = count
@@ -142,7 +145,7 @@ class Comparison:
 
     def _compare(self, indices: range, baseline: Model) -> Iterator[ComparedClip]:
         """Yield those of the excerpts in which the teacher or a model has an object."""
-        self._on_progress(indices.start, len(self.excerpts))
+        self._report()
         teachers = dict(zip(indices, self._teacher_masks(self.excerpts[indices.start : indices.stop]), strict=True))
         owns, others = (self.segment(model, indices.stop) for model in (self.challenger, baseline))
         for index in indices:
@@ -152,7 +155,11 @@ class Comparison:
                 scoring = scoring_of(excerpt, labels, self.device, with_features=self._reference == "quality")
                 measured = scoring.measure(owns[index], others[index])
                 yield ComparedClip(excerpt=excerpt, challenger=owns[index], baseline=others[index], measured=measured)
-            self._on_progress(index + 1, len(self.excerpts))
+            self._num_compared = index + 1
+            self._report()
+
+    def _report(self, note: str = "") -> None:
+        self._on_progress(self._num_compared, len(self.excerpts), note)
 
     def _teacher_masks(self, excerpts: Sequence[Excerpt]) -> list[Segmented]:
         """Without pseudo-labels of this release, the default pipeline is the teacher."""
@@ -170,7 +177,7 @@ class Comparison:
 
         missing = [each for each in excerpts if not is_labelled(each)]
         self._used_files += [each.masks_file(spec) for each in missing]
-        computed = iter(segment_excerpts(spec, missing, self._settings))
+        computed = iter(segment_excerpts(spec, missing, self._settings, lambda each: self._report(f"segmented {each}")))
         return [next(computed) if each in missing else each.read_labels(labels) for each in excerpts]
 
     def _evidence(self, clips: Sequence[ComparedClip], count: int, baseline: Model, champion: Model) -> Evidence:

@@ -25,15 +25,15 @@ from model.foreground.choose import group_mask
 from model.masks.shapes import Image
 from tasks.base.errors import DatasetError
 from tasks.base.local_paths import without_folder
+from tasks.base.progress import no_progress, visit
 from tasks.base.settings import Settings
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.clips import mean_motion
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.rows import read_shard_rows
 from tasks.dataset.snapshot import DatasetSnapshot, StoredVideo
 from tasks.inspection.preview import spread
-from tasks.inspection.visit import no_progress, visit
 from tasks.promotion.ledger import last_judged_version, read_decisions, trained_state
 from tasks.registry.model_files import LoadedModel, load_model
 from tasks.registry.registry import resolve_model

@@ -31,8 +31,7 @@ from tasks.dataset.snapshot import ClipKey, DatasetPin, DatasetSnapshot
 from tasks.dataset.windows import Window, camera_of, sample_windows
 from tasks.prediction.clips import ReadableClip, predict_clip, stored_clip
 from tasks.prediction.live import LiveSegmenter
-from tasks.prediction.measurements import sharing_measurements
-from tasks.prediction.pseudo_labels import as_pseudo_label, as_stored_ids
+from tasks.prediction.pseudo_labels import as_pseudo_label, as_stored_ids, sharing_measurements
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import map_items
 from tasks.promotion.decide import MIN_CLIPS
@@ -227,7 +226,9 @@ def _with_context(window: Window) -> range:
     return range(start, min(start + count, window.clip.num_frames))
 
 
-def segment_excerpts(spec: PredictorSpec, excerpts: Sequence[Excerpt], settings: Settings) -> list[Segmented]:
+def segment_excerpts(
+    spec: PredictorSpec, excerpts: Sequence[Excerpt], settings: Settings, on_segmented: Callable[[Excerpt], None]
+) -> list[Segmented]:
     """Segment each excerpt as ``gwm segment`` or a stream would, on the workers of the cluster if there is one.
 
     The masks are kept in the dataset, so a champion segments an excerpt in one night only.
@@ -242,6 +243,7 @@ def segment_excerpts(spec: PredictorSpec, excerpts: Sequence[Excerpt], settings:
             raise outcome
         results[excerpt.window.key] = outcome
         write_cached(excerpt.masks_file(spec), outcome.to_bytes())
+        on_segmented(excerpt)
 
     missing = [each for each in excerpts if each.window.key not in results]
     is_brief = not settings.ray_address and sum(len(each.frames) for each in missing) < _MIN_POOL_FRAMES

@@ -15,8 +15,7 @@ from itertools import takewhile
 from tasks.base.errors import DatasetError, InputError
 from tasks.base.release import stamped, unstamped
 from tasks.base.settings import Settings
-from tasks.dataset.catalog import open_dataset
-from tasks.dataset.identity import earlier_state
+from tasks.dataset.catalog import earlier_state, open_dataset
 from tasks.dataset.kept import known_frames
 from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.decide import decide, is_no_worse

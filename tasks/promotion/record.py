@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tasks.dataset.identity import earlier_state
+from tasks.dataset.catalog import earlier_state
 from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.evidence import Decision, Evidence, GateRule
 from tasks.promotion.upgrade import decide_as_of

@@ -24,10 +24,11 @@ from model.masks.soft import roi_slices
 from model.video.cache import MeasurementCache
 from model.video.cues.trained import rois_around
 from tasks.base.errors import ConfigError, InputError, StorageError
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.snapshot import DatasetSnapshot
-from tasks.promotion.compare import ComparedClip, Comparison, Model, OnProgress
+from tasks.promotion.compare import ComparedClip, Comparison, Model
 from tasks.promotion.decide import Outcome, describe, find_collapse, find_loss, is_better, outcome_of
 from tasks.promotion.evidence import BenchmarkScores, Evidence, GateRule
 from tasks.promotion.excerpts import Known
@@ -103,7 +104,7 @@ class _Version(NamedTuple):
 def judge_training(
     result: TrainingResult,
     settings: Settings,
-    on_progress: OnProgress = lambda done, total: None,
+    on_progress: OnProgress = no_progress,
     *,
     plan: TrainingPlan | None = None,
     champion: str | None = None,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from model.foreground.choose import SegmentRoles
 from model.methods.base import MethodConfig
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from model.video.refinement import LearnedRefinement
 from model.weights import sha256_of
 from tasks.registry.model_files import read_description, read_experiment

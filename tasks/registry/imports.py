@@ -29,9 +29,9 @@ from model.methods.released import ReleasedModel, read_released
 from model.networks.pretrained import convert_backbone, recognise_backbone
 from model.weights import fit_state_dict, load_state_dict, save_state_dict, sha256_of
 from tasks.base.errors import ConfigError, InputError, WeightsError
+from tasks.base.release import code_version
 from tasks.base.settings import Settings
 from tasks.experiment.config import ExperimentConfig, resolve_experiment
-from tasks.registry.code_version import code_version
 from tasks.registry.model_files import LoadedModel, Provenance, load_model, pack_weights, save_model
 from tasks.registry.pyfunc import log_model
 from tasks.registry.registry import is_path, register_model, resolve_model

@@ -1,4 +1,4 @@
-"""MLflow's model registry: register models, and resolve model references.
+"""MLflow's model registry: register models, and resolve model references, also those of the bundled weights.
 
 A model reference is one of::
 
@@ -24,16 +24,23 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from safetensors.torch import load as load_safetensors
+from safetensors.torch import save as save_safetensors
+
+from model.methods.realtime import RealtimeConfig
 from tasks.base.errors import ModelNotFoundError, StorageError
 from tasks.base.settings import Settings
-from tasks.registry.bundled import NO_MODEL, REALTIME, bundled_files, is_bundled, no_model_files
+from tasks.experiment.config import ExperimentConfig
 from tasks.registry.model_files import (
     DESCRIPTION_FILE,
+    WEIGHTS_FILE,
     DamagedModelError,
     ForeignModelError,
+    ModelFiles,
     copy_model,
     is_model,
     read_description,
+    read_model_files,
     verify_model,
 )
 from tasks.registry.pyfunc import log_model
@@ -52,15 +59,55 @@ from tasks.registry.versions import (
     list_models,
 )
 from tasks.storage.location import location
-from tasks.weights.bundled import model_location
+from tasks.weights.bundled import DETECTOR_NETWORK, THINGS_MODEL, model_location
 
 logger = logging.getLogger(__name__)
+
+REALTIME = "realtime"
+
+NO_MODEL = "no_model"
+"""The experiment name of the model that runs the default pipeline unchanged."""
 
 MODELS_KEPT = 16
 """Size of the cache of downloaded models in the home folder; nightly retraining would otherwise fill the disk."""
 
 _RIVAL_MODEL = f"{RIVAL}/{ARTIFACT_NAME}"
 _RUN_REFERENCE = re.compile(r"^runs:/(?P<run>[0-9a-zA-Z]+)(?P<path>/.*)?$")
+
+
+def is_bundled(reference: str) -> bool:
+    """Return whether a reference names the bundled model. A model in the folder ``./realtime`` takes precedence."""
+    return reference == REALTIME and not any(map(is_model, (location(REALTIME), location(REALTIME) / ARTIFACT_NAME)))
+
+
+def bundled_files() -> dict[str, bytes]:
+    """Return the two files of the bundled model. They depend only on its weights, so its results can be reused."""
+    state = load_safetensors(DETECTOR_NETWORK.read_bytes())
+    for_masks = {name: value for name, value in state.items() if not name.startswith("detector")}
+    weights = save_safetensors({f"network.{name}": value for name, value in for_masks.items()})
+    experiment = ExperimentConfig(name=REALTIME, method=RealtimeConfig())
+    description = {
+        "format": 1,
+        "experiment": experiment.model_dump(mode="json", include={"name", "method"}),
+        "provenance": {},
+        "weights_sha256": hashlib.sha256(weights).hexdigest(),
+    }
+    return {WEIGHTS_FILE: weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
+
+
+def realtime_files() -> ModelFiles:
+    """Return the bundled real-time model in memory."""
+    files = bundled_files()
+    folder = location(DETECTOR_NETWORK.parent)
+    return ModelFiles(folder=folder, description=json.loads(files[DESCRIPTION_FILE]), weights=files[WEIGHTS_FILE])
+
+
+def no_model_files() -> dict[str, bytes]:
+    """Return the two files of ``NO_MODEL``: an objectness model whose name selects the default pipeline."""
+    head = read_model_files(str(THINGS_MODEL))
+    experiment = {**head.description["experiment"], "name": NO_MODEL}
+    description = {**head.description, "experiment": experiment, "provenance": {}}
+    return {WEIGHTS_FILE: head.weights, DESCRIPTION_FILE: json.dumps(description, indent=2).encode()}
 
 
 def register_model(settings: Settings, *, name: str, run_id: str) -> RegisteredModel:

@@ -52,8 +52,7 @@ from tasks.review.predicted import (
     remap_ids,
     unpack_id_maps,
 )
-from tasks.segmentation.measures import small
-from tasks.segmentation.objects import read_ids
+from tasks.segmentation.objects import read_ids, small
 from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
 from tasks.segmentation.results.finished import read_any_summary
 from tasks.segmentation.results.gallery import refresh_gallery

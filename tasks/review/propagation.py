@@ -21,8 +21,7 @@ from model.masks.resize import resize_area, resize_linear
 from model.masks.roi import padded_roi
 from model.masks.shapes import Ids, Image, Mask, Pixel, area, component_at, inner_distance, iou, select_components
 from model.sam2.embedding import Embedding, PromptedTrack
-from model.sam2.memory import Memory
-from model.sam2.network import Sam2
+from model.sam2.network import Memory, Sam2
 from model.threads import mapped
 from tasks.review.clip import ClipReview
 from tasks.review.corrections import Prompt, edited_frames, prompt_points, prompts_for

@@ -35,11 +35,10 @@ from tasks.dataset.pseudo_labels import label_file
 from tasks.dataset.snapshot import ClipKey, DatasetPin, DatasetSnapshot, StoredClip
 from tasks.dataset.windows import Window, sample_windows
 from tasks.experiment.config import TeacherConfig
-from tasks.prediction.chunk_store import ChunkStore, chunk_store
 from tasks.prediction.clips import predict_clip, stored_clip
 from tasks.prediction.pseudo_labels import storing_pseudo_labels
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
-from tasks.prediction.workers import map_items
+from tasks.prediction.workers import ChunkStore, chunk_store, map_items
 from tasks.segmentation.runs.warnings import Findings
 from tasks.storage.location import location, prove_writable
 from tasks.storage.retries import is_transient, with_retries

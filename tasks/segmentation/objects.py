@@ -1,23 +1,29 @@
-"""Per-object statistics of a clip, and readers for the files that store its objects.
+"""Statistics of each object of a clip, per frame and in total, and readers for the files that store its objects.
 
 ``<clip>/objects/NNNNN.png`` is a label map: 0 for the background, otherwise the object's id. It is an indexed PNG with
 the DAVIS palette, or 16-bit grey if the frame has an id above 255.
 ``<clip>/result.json`` lists one ``FoundObject`` per object under ``"objects"``.
+
+The statistics of each frame are measured on downsampled id maps while the masks are written. They are stored beside
+the masks, so that ``gwm review`` can flag suspicious frames without reading every mask.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, fields
 from pathlib import Path
 
+import cv2
 import numpy as np
 from PIL import Image
 
 from model.masks.ids import Extent, object_extents
 from model.masks.shapes import Ids
-from tasks.base.release import refuse_newer
+from tasks.base.errors import NewerReleaseError
+from tasks.base.release import refuse_newer, stamped, unstamped
 from tasks.segmentation.upgrade import label_folder
 from tasks.visualisation.pictures import palette_colour
 
@@ -25,6 +31,11 @@ OBJECT_FOLDER = "objects"
 
 WIDE_IDS_FORMAT = 2
 """Format of a result with ids above 255, whose label maps older releases would misread. All others have format 1."""
+
+_FRAMES_FILE = ".frames.jsonl"
+"""One line per frame: its timestamp, then the id and statistics of each object."""
+
+_SIDE = 256  # pixels of the longer side, at most
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -115,3 +126,82 @@ def read_ids(path: Path) -> Ids:
     with Image.open(path) as image:
         ids = np.asarray(image)
         return ids if image.mode in ("P", "I;16") else (ids > 0).astype(np.uint8)
+
+
+@dataclass(frozen=True)
+class Seen:
+    """One object in one frame.
+
+    Attributes:
+        share: Fraction of the frame that the object covers.
+        overlap: IoU with its mask in the previous frame; 0 if it was absent there.
+        whole: Fraction of its area that lies in its largest connected component.
+        at_border: Whether it touches the border of the frame.
+    """
+
+    share: float
+    overlap: float
+    whole: float
+    at_border: bool
+
+
+def small(ids: Ids) -> Ids:
+    """Downsample an id map by striding."""
+    step = -(-max(ids.shape) // _SIDE)
+    return np.ascontiguousarray(ids[step // 2 :: step, step // 2 :: step])
+
+
+def measure(ids: Ids, before: Ids | None) -> dict[int, Seen]:
+    """Measure every object in a downsampled id map; ``before`` is the previous frame's map."""
+    before = np.zeros_like(ids) if before is None else before
+    seen = {}
+    for number, extent in object_extents(ids).items():
+        mask = ids[extent.box()] == number
+        previous = before == number
+        common = np.count_nonzero(mask & previous[extent.box()])
+        count, pieces = cv2.connectedComponents(mask.view(np.uint8))
+        largest = extent.area if count == 2 else np.bincount(pieces[mask]).max()
+        seen[number] = Seen(
+            share=_rounded(extent.area / ids.size),
+            overlap=_rounded(common / (extent.area + np.count_nonzero(previous) - common)),
+            whole=_rounded(largest / extent.area),
+            at_border=0 in (extent.top, extent.left, ids.shape[0] - extent.bottom, ids.shape[1] - extent.right),
+        )
+    return seen
+
+
+def _rounded(share: float) -> float:
+    return round(float(share), 5)
+
+
+class FrameMeasures:
+    """Measures a clip's frames in order and streams the results to a file in its folder."""
+
+    def __init__(self, folder: Path) -> None:
+        self._file = (folder / _FRAMES_FILE).open("w", encoding="utf-8")
+        self._before: Ids | None = None
+        self._write(stamped({}))
+
+    def close(self) -> None:
+        """Close the file."""
+        self._file.close()
+
+    def add(self, seconds: float, ids: Ids) -> None:
+        """Measure the next frame, whose timestamp is ``seconds``."""
+        reduced = small(ids)
+        seen = measure(reduced, self._before)
+        self._write([round(seconds, 6), *([number, *vars(each).values()] for number, each in seen.items())])
+        self._before = reduced
+
+    def _write(self, line: object) -> None:
+        self._file.write(json.dumps(line, separators=(",", ":")) + "\n")
+
+
+def read_measures(folder: Path) -> tuple[list[float], list[dict[int, Seen]]] | None:
+    """Return the timestamps and the objects of each frame, or None if the file is missing or unreadable."""
+    file = folder / _FRAMES_FILE
+    with suppress(OSError, ValueError, TypeError, AttributeError, NewerReleaseError):  # they can be measured again
+        head, *frames = (json.loads(line) for line in file.read_text(encoding="utf-8").splitlines())
+        unstamped(head, str(file))
+        return [frame[0] for frame in frames], [{number: Seen(*each) for number, *each in seen} for _, *seen in frames]
+    return None

@@ -20,10 +20,9 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 from tasks.base.credentials import conceal, map_strings
 from tasks.base.errors import InputError
 from tasks.base.local_paths import hide_path, restore_path
-from tasks.base.release import refuse_newer
+from tasks.base.release import code_version, refuse_newer
 from tasks.decoding.images import load_picture
 from tasks.footage.search import FootageItem
-from tasks.registry.code_version import code_version
 from tasks.registry.model_files import Provenance
 
 if TYPE_CHECKING:

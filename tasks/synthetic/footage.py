@@ -22,15 +22,13 @@ import cv2
 import numpy as np
 
 from tasks.base.errors import InputError
+from tasks.base.progress import OnProgress, no_progress
 from tasks.synthetic.clips import CLIPS, SHOAL_CLIPS, demo_scene, shoal_scene
 from tasks.synthetic.scene import Scene
 
 _VERSION = 3  # increment when frames, masks or flow change: clips of another version are rendered again
 _CRF = 18  # x264's guide calls 17-18 visually lossless; DIS sees no difference from the raw frames
 _SMALLEST_SIDE = 64  # in smaller frames, silhouettes are a few pixels wide and DIS can not build its pyramid
-
-Progress = Callable[[int, int, str], None]
-"""Receives the number of frames done, the total number of frames, and the name of the current clip."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,7 +49,7 @@ def render_footage(
     size: tuple[int, int] = (216, 384),
     seed: int = 0,
     is_hard: bool = False,
-    on_progress: Progress = lambda done, total, name: None,
+    on_progress: OnProgress = no_progress,
 ) -> list[RenderedClip]:
     """Render ``num_clips`` of six clips; another seed gives other textures and paths.
 

@@ -25,8 +25,8 @@ from tasks.dataset.keyframes import CACHED_PARTS, split_keyframes
 from tasks.dataset.snapshot import DatasetPin
 from tasks.dataset.windows import WindowSample
 from tasks.experiment.config import ExperimentConfig
-from tasks.registry.bundled import realtime_files
 from tasks.registry.model_files import ModelFiles, load_motion_model, read_model_files, same_architecture
+from tasks.registry.registry import realtime_files
 from tasks.training.data.loader import KeyframeReader, PairReader
 from tasks.training.data.selection import labelled_windows
 from tasks.training.data.sources import open_pairs

@@ -18,11 +18,11 @@ from model.masks.shapes import Image
 from model.video.detector_stream import DetectorStream
 from model.video.familiarity import UNKNOWN_SCENE
 from model.video.foreground import ForegroundDetection
-from model.video.stream import Stream, StreamConfig, StreamFrame
+from model.video.realtime import Stream, StreamConfig, StreamFrame
 from tasks.base.errors import GwmError
 from tasks.base.limits import DecodeLimits
+from tasks.decoding.channel import Packet, PacketFormat
 from tasks.decoding.feed_session import FeedFrame, mux_clip
-from tasks.decoding.packets import Packet, PacketFormat
 from tasks.visualisation.pictures import jpeg_bytes, object_colour
 from tasks.watch.models import WatchModel, bundled_model
 from tasks.watch.policies import SAMPLE_SECONDS, sample_path

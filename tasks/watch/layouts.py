@@ -11,7 +11,7 @@ from urllib.parse import unquote
 from zoneinfo import ZoneInfo
 
 from tasks.base.credentials import conceal_credentials, reveal
-from tasks.footage.parts import whole_uri
+from tasks.footage.files import whole_uri
 
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _OFFSET = r"(?:0\d|1[0-4])[:_-]?(?:00|30|45)"

@@ -10,8 +10,7 @@ from functools import cache, partial
 
 from model.methods.detector import Detector
 from model.methods.realtime import RealtimeModel
-from model.networks.foreground_network import ForegroundNetwork
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import ForegroundNetwork, InstanceNetwork
 from model.video.chunk import Networks
 from model.video.familiarity import FieldMonitor
 from tasks.base.errors import GwmError, InputError, WeightsError

@@ -14,11 +14,9 @@ from typing import BinaryIO, NamedTuple
 
 from tasks.base.errors import GwmError
 from tasks.base.limits import DecodeLimits
-from tasks.footage.files import base_name, natural_key, open_footage
+from tasks.footage.files import base_name, natural_key, open_footage, seekable, stream_uri, whole_uri
 from tasks.footage.frames import further_streams
-from tasks.footage.parts import stream_uri, whole_uri
 from tasks.footage.search import FootageItem
-from tasks.footage.seekable import seekable
 from tasks.storage.location import location
 from tasks.watch.layouts import PathFacts
 from tasks.watch.records import TimeSource

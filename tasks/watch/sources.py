@@ -34,7 +34,7 @@ from tasks.base.errors import InputError
 from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.base.text import plural
-from tasks.decoding.packets import LIVE_PROTOCOLS
+from tasks.decoding.channel import LIVE_PROTOCOLS
 from tasks.decoding.tls import may_use_tls, parse_certificates
 from tasks.footage.discovery import discover
 from tasks.footage.files import VIDEO_EXTENSIONS, extension, natural_key

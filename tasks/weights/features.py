@@ -1,20 +1,26 @@
-"""Loads pretrained backbones under the parameter names of ``model/``, and builds the features that merge segments."""
+"""Loads pretrained networks under the parameter names of ``model/``: backbones, the features for merging, and SAM 2."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
+import torch
 from torch import Tensor
 
-from model.foreground.features import FEATURE_NAMES as FEATURE_NAMES
-from model.foreground.features import FeatureSource, feature_source
+from model.foreground.merging import FEATURE_NAMES as FEATURE_NAMES
+from model.foreground.merging import FeatureSource, feature_source
 from model.networks.pretrained import convert_backbone
+from model.sam2.network import Sam2
 from model.weights import load_state_dict
 from tasks.base.credentials import conceal
 from tasks.base.errors import WeightsError
-from tasks.weights.fetch import fetch_weights
+from tasks.base.settings import Settings
+from tasks.compute.allocation import select_device
+from tasks.weights.catalogue import SAM2_WEIGHTS
+from tasks.weights.fetch import OnBytes, fetch_weights
 
 _DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images
 
@@ -73,7 +79,7 @@ def build_features(wanted: MergingFeatures, *, device: str = "cpu") -> FeatureSo
     if wanted.name != "dino" or wanted.weights is None:
         return feature_source(wanted.name)
     # timm takes seconds to import, and only DINO needs it
-    from model.networks.dino_vit import DinoKeys
+    from model.networks.backbones import DinoKeys
 
     backbone = load_backbone(wanted.weights, wanted.sha256, networks=_DINO_NETWORKS)
     return feature_source(wanted.name, DinoKeys.from_state(backbone.state, source=backbone.source).to(device))
@@ -84,3 +90,21 @@ def fetch_backbone(
 ) -> Mapping[str, Tensor]:
     """Return the state dict of a pretrained backbone; implements ``model.methods.base.FetchBackbone``."""
     return load_backbone(reference, sha256, networks=tuple(networks), cache=cache).state
+
+
+@lru_cache(1)
+def read_sam2(weights: Path, device: str) -> Sam2:
+    """Return the network of a file of ``SAM2_WEIGHTS``. Its weights stay in half precision, which saves 78 MB."""
+    return Sam2({name: value.to(device, torch.half) for name, value in load_state_dict(weights).items()})
+
+
+def load_sam2(on_bytes: OnBytes | None = None) -> Sam2 | None:
+    """Return SAM 2 for clicks, downloading it on first use; None if the settings disable it.
+
+    Raises:
+        WeightsError: If it cannot be downloaded or read.
+    """
+    settings = Settings()
+    if settings.features == "none" or settings.clicks != "sam2":
+        return None
+    return read_sam2(fetch_weights(SAM2_WEIGHTS, on_bytes=on_bytes).path, select_device(settings))

@@ -21,8 +21,8 @@ from model.losses.photometric import NUM_SCALES, photometric_loss
 from model.losses.residual_flow import affine_flow, explain_flow, flow_error, residual_flow
 from model.methods.released import convert_released_head, convert_released_segmenter
 from model.metrics.video import boundary_accuracy, region_similarity, statistics
-from model.networks.dino_vit import DinoKeys
-from model.networks.maskformer_head import PixelDecoder, QueryDecoder
+from model.networks.backbones import DinoKeys
+from model.networks.maskformer import PixelDecoder, QueryDecoder
 from model.networks.segment_flow import LearnedMotion, SegmentFlow
 from model.optical_flow.pwc import convert_arflow_checkpoint
 from model.optical_flow.raft import RaftEstimator

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 
 from model.errors import InputError
-from model.foreground.features import colour_features
+from model.foreground.merging import colour_features
 from model.methods import build_method
 from model.methods.amd import AmdConfig
 from model.methods.base import Method, MethodConfig

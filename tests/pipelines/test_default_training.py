@@ -13,12 +13,11 @@ import torch
 import gwm
 from model.methods import build_method
 from model.video.chunk import ChunkResult, Pipeline
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 from model.weights import fit_state_dict, load_state_dict
-from pipelines.request import Retraining, TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import Retraining, TrainingRequest, resolve
 from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import refine_model, train_gwm
 from tasks.base.errors import ConfigError, DatasetError
@@ -26,7 +25,7 @@ from tasks.dataset.catalog import open_dataset
 from tasks.dataset.keyframes import evict
 from tasks.dataset.publish import publish
 from tasks.experiment.config import load_experiment
-from tasks.labelling.cache import label_datasets
+from tasks.labelling import label_datasets
 from tasks.prediction.spec import PredictorSpec
 from tasks.promotion.ledger import apply_gate
 from tasks.registry.model_files import read_model_files

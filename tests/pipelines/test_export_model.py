@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 
 from benchmarks.long_recording import traffic
 from model.video.background import IDENTITY
-from model.video.stream import Stream
+from model.video.realtime import Stream
 from pipelines.cli import app
 from tasks.prediction.networks import bundled_foreground
 from tests.architecture import LAYERS, ROOT

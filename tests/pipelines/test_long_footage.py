@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from pipelines.cli import app
 from pipelines.commands import long_footage
 from pipelines.commands.long_footage import long_run_notice
-from tasks.segmentation.runs import parallel_chunks
+from tasks.segmentation.runs import clip_run
 from tests.tasks.support.two_squares import write_video
 
 
@@ -36,7 +36,7 @@ def test_only_a_slow_run_on_a_long_new_video_is_announced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(parallel_chunks, "MIN_FRAMES", 8)
+    monkeypatch.setattr(clip_run, "MIN_FRAMES", 8)
     monkeypatch.setattr(long_footage, "_MIN_FRAMES", 8)
     monkeypatch.setattr(long_footage, "_MIN_SECONDS", 0)
     write_video(tmp_path / "long.mp4", 8)

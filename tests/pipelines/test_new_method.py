@@ -11,7 +11,7 @@ from torch.nn import functional as F
 
 from model.methods import METHODS
 from model.types import FramePair, LossTerms
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from pipelines.retrain import retrain_on_new_footage
 from pipelines.runtime.environment import load_settings
 from pipelines.train import train_gwm

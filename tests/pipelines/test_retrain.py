@@ -12,9 +12,8 @@ import pytest
 from prefect.blocks.notifications import CustomWebhookNotificationBlock
 from prefect.testing.cli import invoke_and_assert
 
-from pipelines import request, retrain
-from pipelines.request import training_id_prefix
-from pipelines.resolve import resolve
+from pipelines import retrain
+from pipelines.resolve import Retraining, TrainingRequest, resolve, training_id_prefix
 from pipelines.retrain import check_request, retrain_on_new_footage
 from pipelines.runtime.environment import load_settings
 from pipelines.train import train_gwm
@@ -106,8 +105,8 @@ def test_little_new_footage_triggers_retraining_on_drift(tmp_path: Path, monkeyp
 
 
 def challenger_of(champion: str | None, dataset: str, overrides: list[str], preset: str = "auto") -> TrainingRun:
-    retraining = request.Retraining(name="cats", champion=champion)
-    wanted = request.TrainingRequest(datasets=[(dataset, 0)], preset=preset, overrides=overrides, retraining=retraining)
+    retraining = Retraining(name="cats", champion=champion)
+    wanted = TrainingRequest(datasets=[(dataset, 0)], preset=preset, overrides=overrides, retraining=retraining)
     return resolve(wanted, load_settings())
 
 

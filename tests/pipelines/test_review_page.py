@@ -319,7 +319,7 @@ def test_the_page_has_the_colours_of_the_overlay_and_reports_a_failed_download(
             writer.write(np.where(square[..., None], frame, np.array((150, 110, 100), np.uint8)))
     results = segmented([tmp_path / "red.mp4"], tmp_path / "out")
     monkeypatch.setenv("GWM_FEATURES", "auto")
-    monkeypatch.setattr("tasks.weights.sam2.fetch_weights", unreachable)
+    monkeypatch.setattr("tasks.weights.features.fetch_weights", unreachable)
     with served(page, results) as shown:
         show(page, shown.address)
         page.keyboard.press("b")

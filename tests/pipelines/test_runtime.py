@@ -24,7 +24,7 @@ from pipelines.runtime.retries import retried
 from tasks.base.errors import ConfigError, StorageError
 from tasks.base.release import VERSION
 from tasks.base.settings import Settings
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tests.architecture import ROOT
 
 ATTEMPTS: list[str] = []

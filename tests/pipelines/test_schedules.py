@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from pipelines import request, retrain
-from pipelines.resolve import resolve
+from pipelines import retrain
+from pipelines.resolve import Retraining, TrainingRequest, resolve, training_id_prefix
 from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
 from tasks.base.errors import ConfigError, StorageError, TrainingError
 from tasks.base.settings import Settings
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.publish import publish
 from tasks.dataset.snapshot import DatasetPin
@@ -40,7 +40,7 @@ def grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def resolved(dataset: str, version: int | None = None, **fields):
-    wanted = request.TrainingRequest(datasets=[(dataset, version)], **{"preset": "debug", "overrides": SHORT, **fields})
+    wanted = TrainingRequest(datasets=[(dataset, version)], **{"preset": "debug", "overrides": SHORT, **fields})
     return resolve(wanted, load_settings())
 
 
@@ -104,13 +104,13 @@ def test_an_interrupted_retraining_resumes_unless_a_later_one_was_judged(
     monkeypatch.setattr(LATEST_CHECKPOINT, lambda _: "a checkpoint")
     monkeypatch.setattr("pipelines.resolve.read_decisions", lambda *_: decisions)
     monkeypatch.setattr("pipelines.resolve.hold_out", lambda *_: [])
-    run = interrupt(grown, request.training_id_prefix("cats"))
-    assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
+    run = interrupt(grown, training_id_prefix("cats"))
+    assert resolved(grown, retraining=Retraining(name="cats")).datasets[0].version == 0
     run.write("result", {})  # it was interrupted in the gate
-    assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 0
-    assert resolved(grown, retraining=request.Retraining(name="dogs")).datasets[0].version == 1
+    assert resolved(grown, retraining=Retraining(name="cats")).datasets[0].version == 0
+    assert resolved(grown, retraining=Retraining(name="dogs")).datasets[0].version == 1
     decisions.append(decision_on(grown))
-    assert resolved(grown, retraining=request.Retraining(name="cats")).datasets[0].version == 1
+    assert resolved(grown, retraining=Retraining(name="cats")).datasets[0].version == 1
 
 
 def test_every_preset_names_a_backbone_that_can_be_downloaded() -> None:
@@ -140,7 +140,7 @@ def test_a_retraining_ingests_keyframes_resumes_and_triggers_masks_when_it_ends(
 
     events = []
     dataset = str(tmp_path / "dataset")
-    monkeypatch.setattr("pipelines.growth.emit_event", lambda name, **_: events.append(name))
+    monkeypatch.setattr("pipelines.ingest.emit_event", lambda name, **_: events.append(name))
     monkeypatch.setattr("pipelines.training_steps._note", note)
     first, second = (item.uri for item in discover([str(rendered / "footage")]).items)
     monkeypatch.setattr("pipelines.resolve.hold_out", lambda *_: [])  # holds out no video

@@ -15,8 +15,8 @@ import pytest
 
 from pipelines.runtime import servers
 from pipelines.runtime.deploy import default_variables
+from pipelines.runtime.environment import default_preset
 from pipelines.runtime.password import CLIENT_VARIABLES, MLFLOW_USER, read_password
-from pipelines.runtime.preset import default_preset
 from tasks.base.errors import ServiceError, WeightsError
 from tasks.base.settings import Settings
 from tasks.storage.retries import is_transient

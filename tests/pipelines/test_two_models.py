@@ -6,8 +6,7 @@ import numpy as np
 import pytest
 
 import gwm
-from pipelines.request import Retraining, TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import Retraining, TrainingRequest, resolve
 from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from pipelines.train import train_gwm
 from tasks.base.options import RecipeRequest
@@ -82,7 +81,7 @@ def labelled(folder, num_known, num_clips, speed_px=2.0):
 @pytest.mark.minutes(cpu=3)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, monkeypatch):
-    monkeypatch.setattr("tasks.promotion.choice.MIN_CLIPS", 2)
+    monkeypatch.setattr("tasks.promotion.champion.MIN_CLIPS", 2)
     dataset = labelled(tmp_path, num_known=2, num_clips=2)
     overrides = ["optimisation.num_steps=100", "optimisation.global_batch_size=4"]
     result = train_gwm(dataset, overrides=overrides, register_as="balls")

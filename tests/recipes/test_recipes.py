@@ -31,7 +31,7 @@ from tasks.base.errors import InputError
 from tasks.base.settings import Settings
 from tasks.experiment.config import load_experiment
 from tasks.registry.model_files import load_model
-from tasks.review.local_edits.clicks import build_network
+from tasks.review.local_edits import build_network
 from tasks.storage.location import location
 from tasks.weights.bundled import (
     CLICK_NETWORK,

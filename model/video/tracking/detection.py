@@ -16,8 +16,7 @@ from model.masks.ids import nearest_id
 from model.masks.regions import Region, components, regions_in
 from model.masks.resize import resize_area, resize_linear
 from model.masks.shapes import Image, Mask
-from model.networks.foreground_network import CELL_PX, instances_in
-from model.networks.instance_network import InstanceNetwork, Instances
+from model.networks.foreground_network import CELL_PX, InstanceNetwork, Instances, instances_in
 from model.video.tracking.atlas import Tile, nearby_groups, pack
 
 _MIN_SCORE = 0.3

@@ -17,7 +17,7 @@ from model.masks.regions import regions_in
 from model.masks.resize import resize_linear, resize_nearest
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
-from model.networks.instance_network import InstanceNetwork
+from model.networks.foreground_network import InstanceNetwork
 from model.video.batching import in_parallel
 from model.video.camera import CameraMotion
 from model.video.change import OBJECT_CHANGE

@@ -15,8 +15,7 @@ from jaxtyping import Bool, Float
 from model.masks.ids import ids_in
 from tasks.review.clip import ClipReview, Span
 from tasks.review.session.priority import PRIORITY
-from tasks.segmentation.measures import Seen, measure, read_measures, small
-from tasks.segmentation.objects import read_objects
+from tasks.segmentation.objects import Seen, measure, read_measures, read_objects, small
 
 _MEDIAN_RADIUS = 12  # frames on either side, for the running median
 _MIN_SPACING = 12  # frames between two warnings

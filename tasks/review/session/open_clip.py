@@ -35,7 +35,7 @@ from tasks.review.propagation import is_refined
 from tasks.review.session.monitor import MaskMonitor
 from tasks.review.session.priority import PRIORITY
 from tasks.review.session.worker import EditWorker
-from tasks.segmentation.measures import read_measures
+from tasks.segmentation.objects import read_measures
 from tasks.segmentation.results.finished import cuts_of
 from tasks.segmentation.upgrade import frame_times
 

@@ -20,7 +20,7 @@ from tasks.review.session.priority import lower_thread_priority
 from tasks.review.session.worker import failure_message
 from tasks.segmentation.results.relink import footage_of
 from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
-from tasks.segmentation.results.videos import frame_rate
+from tasks.segmentation.results.write import frame_rate
 from tasks.storage.location import location
 from tasks.visualisation.video import VideoWriter
 

@@ -27,13 +27,13 @@ from tasks.footage.frames import DecodeOptions, iterate_frames
 from tasks.review.click import ClickContext
 from tasks.review.clip import ClipReview
 from tasks.review.corrections import Click, PixelEdit, Prompt
-from tasks.review.local_edits.clicks import LabelFreeClicks
+from tasks.review.local_edits import LabelFreeClicks
 from tasks.review.propagation import propagate_edit, propagate_prompt
 from tasks.review.segmenter import FrameSegmenter
 from tasks.review.session.priority import PRIORITY, lower_thread_priority
 from tasks.segmentation.results.relink import footage_of
 from tasks.visualisation.pictures import jpeg_bytes
-from tasks.weights.sam2 import load_sam2
+from tasks.weights.features import load_sam2
 
 _logger = logging.getLogger(__name__)
 

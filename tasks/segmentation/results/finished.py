@@ -9,11 +9,11 @@ import hashlib
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
-from pydantic import TypeAdapter
+from pydantic import Field, TypeAdapter
 
 from model.masks.ids import MAX_8_BIT_ID
 from tasks.base.credentials import conceal, map_strings, reveal_all
@@ -23,7 +23,6 @@ from tasks.base.release import VERSION, stamped, unstamped
 from tasks.registry.model_files import LoadedModel
 from tasks.segmentation.objects import OBJECT_FOLDER, WIDE_IDS_FORMAT
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, places_of
-from tasks.segmentation.results.cards import ClipCard, card_of
 from tasks.segmentation.results.result_folder import CORRECTIONS_FILE, PAGE_FILE, POSTER_FILE, RESULT_FILE
 from tasks.segmentation.results.write import MASK_FOLDER, ClipSummary
 from tasks.segmentation.upgrade import upgraded_summary
@@ -32,6 +31,62 @@ from tasks.visualisation.pages import jpeg_of
 
 SUMMARY_FILE = ".summary.json"
 _Summary = TypeAdapter(ClipSummary)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClipCard:
+    """One clip on the overview page.
+
+    Attributes:
+        name: Name of its result folder.
+        object_names: The distinct names that objects were given in ``gwm review``.
+        size: Height and width. None for a result without a summary, as is ``mean_share``.
+        mean_share: Mean foreground fraction of a frame.
+        doubt: A warning that says why the masks may be wrong and what to try.
+        signs: Further warnings, each with the fraction of frames that it affects.
+        adapted: How the model was adapted to the clip, if it was.
+        seconds: Processing time.
+        written: When the result was written, as a Unix time.
+        review: "corrected" or "reviewed" once the clip was saved in ``gwm review``.
+        made_by: The version of gwm that made the masks; known only for the clips of this run.
+    """
+
+    name: str
+    source: str
+    num_frames: int
+    num_empty_frames: int = 0
+    num_objects: int = 0
+    object_names: tuple[str, ...] = ()
+    size: tuple[int, int] | None = None
+    mean_share: float | None = None
+    rule: str = "method"
+    doubt: str | None = None
+    signs: Mapping[str, float] = field(default_factory=dict)
+    adapted: str | None = None
+    seconds: float = 0.0
+    written: float = 0.0
+    review: str | None = None
+    made_by: Annotated[str | None, Field(exclude=True)] = field(default=None, compare=False)
+
+
+def card_of(summary: ClipSummary, written: float) -> ClipCard:
+    """Return the card of a clip."""
+    return ClipCard(
+        name=summary.name,
+        source=summary.source,
+        num_frames=summary.num_frames,
+        num_empty_frames=summary.num_empty_frames,
+        num_objects=len(summary.objects),
+        object_names=tuple(dict.fromkeys(each.name for each in summary.objects if each.name)),
+        size=summary.size,
+        mean_share=round(summary.mean_share, 5),
+        rule=summary.rule,
+        doubt="; ".join(filter(None, (summary.doubt, *summary.notices))) or None,
+        signs=summary.mask_warnings,
+        adapted=summary.adaptation.sentence if summary.adaptation else None,
+        seconds=round(summary.seconds, 2),
+        written=written,
+    )
 
 
 def cache_key(*parts: object) -> str:

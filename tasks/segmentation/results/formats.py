@@ -22,7 +22,7 @@ from __future__ import annotations
 import csv
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
@@ -37,16 +37,14 @@ from model.masks.shapes import Ids, Image
 from model.matting import VideoMatting, over_colour
 from model.threads import prefetched
 from model.video.predictor import FramePrediction
-from tasks.base.errors import InputError
+from tasks.base.errors import FootageError, InputError
 from tasks.footage.files import base_name
 from tasks.footage.frames import DecodeOptions, Frame, iterate_frames
 from tasks.footage.search import FootageItem
 from tasks.footage.times import capture_clock
-from tasks.footage.transparency import SourceAlpha
 from tasks.prediction.clips import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
-from tasks.segmentation.results.videos import open_video
-from tasks.segmentation.results.write import ClipSummary
+from tasks.segmentation.results.write import ClipSummary, open_video
 from tasks.visualisation.video import Codec
 
 IMAGE_FORMATS = ("cutout", "green", "rgba")
@@ -61,6 +59,36 @@ _COLUMNS = "frame,time_seconds,id,left,top,width,height,centroid_x,centroid_y,ar
 _FORMULA_AFTER_SEPARATOR = re.compile(r'(?<=[;\t\r\n])(?=\s*["=+@-])')
 _GREEN = (0, 177, 64)  # chroma key green
 _NO_IMAGE = np.zeros((0, 0, 3), np.uint8)
+
+
+class SourceAlpha:
+    """Decodes a clip once more, with its alpha, as soon as one of its frames has transparency."""
+
+    def __init__(self, item: FootageItem, options: DecodeOptions) -> None:
+        self._item = item
+        self._sources = self._decoded(replace(options, keeps_alpha=True))
+        self._latest: Frame | None = None
+
+    def close(self) -> None:
+        """End the decoder."""
+        self._sources.close()
+
+    def restore(self, frame: Frame, rgba: Image) -> Image:
+        """Return a cut-out that is nowhere more opaque than its frame. Frames must come in order."""
+        if not frame.has_alpha:
+            return rgba
+        while self._latest is None or self._latest.index < frame.index:
+            self._latest = next(self._sources)
+        source = self._latest.image
+        if source.shape != rgba.shape:  # an opaque file among others
+            return rgba
+        restored = np.where(source[..., 3:] < 255, source, rgba)
+        restored[..., 3] = np.minimum(source[..., 3], rgba[..., 3])
+        return restored
+
+    def _decoded(self, options: DecodeOptions) -> Generator[Frame]:
+        yield from iterate_frames(self._item, options)
+        raise FootageError("changed", f"{self._item.uri} has fewer frames than when it was first read")
 
 
 def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:

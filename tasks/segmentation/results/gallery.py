@@ -21,8 +21,7 @@ from tasks.base.credentials import conceal, map_strings, redact
 from tasks.base.errors import Rejection, StorageError
 from tasks.base.local_paths import without_folder, without_folders
 from tasks.footage.files import natural_key
-from tasks.segmentation.results.cards import ClipCard
-from tasks.segmentation.results.finished import read_card
+from tasks.segmentation.results.finished import ClipCard, read_card
 from tasks.segmentation.results.result_folder import PAGE_FILE, ResultFolder
 from tasks.storage.location import Location
 from tasks.visualisation.pages import render_into

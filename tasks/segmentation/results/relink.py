@@ -19,9 +19,8 @@ from tasks.base.credentials import SECRET_URIS, is_concealed, reveal
 from tasks.base.errors import FootageError, InputError
 from tasks.base.local_paths import is_hidden, restore_path
 from tasks.footage.discovery import discover
-from tasks.footage.files import base_name
+from tasks.footage.files import base_name, whole_uri
 from tasks.footage.identity import stamp_of, video_id
-from tasks.footage.parts import whole_uri
 from tasks.footage.search import FootageItem
 from tasks.segmentation.provenance import PROVENANCE_FILE, parse_provenance
 from tasks.segmentation.results.finished import read_any_summary

@@ -6,7 +6,7 @@ One thread draws the overlays a few frames ahead, while the caller's thread enco
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from pathlib import Path
@@ -20,23 +20,59 @@ from model.masks.ids import Extent, narrowed, object_extents
 from model.masks.shapes import Ids, Image, Mask
 from model.threads import prefetched
 from model.video.predictor import FramePrediction
-from tasks.footage.frames import DecodeOptions, Frame, probe
+from tasks.decoding.channel import MAX_AUDIO_TRACKS, VideoInfo
+from tasks.footage.frames import DecodeOptions, Frame, iterate_audio, probe
 from tasks.footage.search import FootageItem, FootageKind, is_davis_sequence
 from tasks.footage.times import Clock, capture_clock, playback_clock
 from tasks.prediction.clips import FRAMES_AHEAD
-from tasks.segmentation.measures import FrameMeasures
-from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, ObjectTally
+from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, FrameMeasures, ObjectTally
 from tasks.segmentation.provenance import MaskModel, MaskProvenance
 from tasks.segmentation.results.page import ObjectCard, ObjectCards, PageRow, PageRows
 from tasks.segmentation.results.png import MaskFolder, png_bytes
-from tasks.segmentation.results.videos import open_video
 from tasks.training.adaptation import AdaptationRecord
 from tasks.visualisation.pages import curve, render
 from tasks.visualisation.pictures import OBJECT_PALETTE, objects_overlay
+from tasks.visualisation.video import Codec, VideoWriter, convert_timecode
+
+_FRAME_RATES = (24.0, 1000.0)  # the default for footage without a frame rate, and the maximum of VideoWriter
 
 MASK_FOLDER = "masks"
 _JUMP = 0.5
 """Area change between consecutive masks, as a fraction of the larger one, that normal motion does not reach."""
+
+
+@contextmanager
+def open_video(
+    path: Path,
+    item: FootageItem,
+    decode: DecodeOptions,
+    codec: Codec = "h264",
+    *,
+    header: VideoInfo | None = None,
+    keep_timecode: bool = False,
+    fast: bool = False,
+) -> Iterator[VideoWriter]:
+    """Open an output video with the frame rate, pixel aspect ratio and audio of the footage.
+
+    ``header`` is the footage's, if the caller has probed it already.
+    """
+    header = header or probe(item, decode.limits())
+    fps = frame_rate(header, decode)
+    timecode = convert_timecode(header.timecode, header.frame_rate or fps, fps) if keep_timecode else None
+    with ExitStack() as stack:
+        tracks = range(min(header.num_audio_tracks, MAX_AUDIO_TRACKS))
+        audio = [stack.enter_context(closing(iterate_audio(item, track))) for track in tracks]
+        yield stack.enter_context(
+            VideoWriter(
+                path, fps=fps, codec=codec, pixel_aspect=header.pixel_aspect, audio=audio, timecode=timecode, fast=fast
+            )
+        )
+
+
+def frame_rate(header: VideoInfo, decode: DecodeOptions) -> float:
+    """Return the nominal frame rate of an output video. Every frame still keeps its own timestamp."""
+    default, highest = _FRAME_RATES
+    return min(decode.fps or header.frame_rate or default, highest)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

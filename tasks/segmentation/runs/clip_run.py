@@ -1,12 +1,20 @@
-"""Segments clips into their result folders, one after another."""
+"""Segments clips into their result folders, one after another, and the chunks of a long one in several workers.
+
+Each worker decodes the clip from its start and skips the chunks of the others, since decoding takes about a hundredth
+of the time. The results return in order, and the driver links their tracks exactly as it does for its own chunks.
+A chunk that needs the memory of the previous one is segmented again by the driver (``predict_clip``).
+"""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import CancelledError
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import accumulate
+from typing import Literal
 
 import torch
 
@@ -20,19 +28,23 @@ from model.video.predictor import VideoPredictor
 from tasks.base.errors import FootageError, Rejection
 from tasks.base.settings import Settings
 from tasks.compute.allocation import limited_threads
-from tasks.footage.frames import DecodeOptions
+from tasks.footage.frames import DecodeOptions, probe
 from tasks.footage.search import FootageItem
-from tasks.prediction.chunk_store import ChunkStore
-from tasks.prediction.clips import ClipChunk, ReadableClip, footage_clip, predict_clip, segment_chunks
-from tasks.prediction.spec import LoadedPredictor
+from tasks.prediction.clips import MAX_CHUNK_FRAMES, ClipChunk, ReadableClip, footage_clip, predict_clip, segment_chunks
+from tasks.prediction.spec import LoadedPredictor, PredictorSpec
+from tasks.prediction.workers import ChunkStore, WorkerDiedError, map_in_order, max_workers
 from tasks.segmentation.provenance import MaskProvenance, provenance_of
-from tasks.segmentation.results.cards import ClipCard, card_of
-from tasks.segmentation.results.finished import record_of, review_status, write_records, write_summary
+from tasks.segmentation.results.finished import (
+    ClipCard,
+    card_of,
+    record_of,
+    review_status,
+    write_records,
+    write_summary,
+)
 from tasks.segmentation.results.formats import FormatWriter, add_formats, missing_formats
 from tasks.segmentation.results.result_folder import ResultFolder
 from tasks.segmentation.results.write import ClipSummary, draw_frames, write_clip
-from tasks.segmentation.runs.parallel_chunks import parallel_chunks
-from tasks.segmentation.runs.progress import ProgressCounter, SegmentProgress
 from tasks.segmentation.runs.reuse import (
     FootageHash,
     Reusable,
@@ -51,6 +63,137 @@ from tasks.segmentation.runs.warnings import (
 )
 from tasks.storage.location import location
 from tasks.visualisation.pictures import overlay
+
+Phase = Literal["segmenting", "fitting", "writing", "exporting", "done"]
+
+MIN_FRAMES = 2 * MAX_CHUNK_FRAMES
+"""Minimum number of frames. A shorter clip is finished before the workers have started."""
+
+MIN_WORKERS = 4
+"""A single process keeps two cores busy, so fewer workers would gain little."""
+
+MAX_WORKERS = 64
+"""The driver, which refines and writes all masks, cannot keep up with more."""
+
+
+@dataclass(frozen=True)
+class SegmentProgress:
+    """The state of a run. A long clip passes through the phases once per chunk.
+
+    When workers segment several clips at once, there is one report per finished clip, with the stage ``done``. Then
+    ``clip_number`` counts the finished clips, and ``frames_done`` the frames that this run has segmented.
+    """
+
+    clip: str
+    clip_number: int
+    num_clips: int
+    stage: Phase = "segmenting"
+    frames_done: int = 0
+    """Frames that have passed the phase."""
+    frames_total: int | None = None
+    share: float | None = None
+    """Finished fraction of all work on the clip; None if its length is unknown."""
+    preview: str | None = None
+    """URI of an early picture of the masks."""
+    num_earlier: int = 0
+    """Finished clips that an earlier run had segmented."""
+
+
+class ProgressCounter:
+    """Combines the phases of a clip into reports for the whole clip.
+
+    Args:
+        clip: the report that later ones are derived from.
+        total: frames of the clip, if known.
+        has_fitting: whether the predictor has noticeable work after its first network.
+        on_progress: receives the reports.
+    """
+
+    def __init__(
+        self,
+        clip: SegmentProgress,
+        total: int | None,
+        has_fitting: bool,
+        on_progress: Callable[[SegmentProgress], None],
+    ) -> None:
+        self._clip = clip
+        self._total = total
+        self._on_progress = on_progress
+        self._done: dict[Phase, int] = {"segmenting": 0, **({"fitting": 0} if has_fitting else {}), "writing": 0}
+        self._is_overlapping = False
+        self._has_ended = False
+        self.preview: str | None = None
+
+    @contextmanager
+    def overlapping(self) -> Iterator[None]:
+        """Within the block, another thread segments ahead of the writer. Afterwards its next report cancels it."""
+        self._is_overlapping = True
+        try:
+            yield
+        finally:
+            self._has_ended = True
+
+    def report(self, phase: Phase, done: int) -> None:
+        """Record how many frames of the clip have passed a phase."""
+        if self._has_ended:
+            raise CancelledError
+        if phase not in self._done or done < self._done[phase]:
+            return
+        self._done[phase] = done
+        if self._is_overlapping and self._done["writing"]:  # the display would alternate between two phases
+            phase = "writing"
+            done = self._done["writing"]
+        share = min(1.0, sum(self._done.values()) / (len(self._done) * self._total)) if self._total else None
+        self._on_progress(
+            replace(
+                self._clip, stage=phase, frames_done=done, frames_total=self._total, share=share, preview=self.preview
+            )
+        )
+
+
+def are_long(items: Iterable[FootageItem]) -> bool:
+    """Return whether the headers of some clips announce enough frames, together, to start workers."""
+    return any(total >= MIN_FRAMES for total in accumulate(map(_announced_frames, items)))
+
+
+def _announced_frames(item: FootageItem) -> int:
+    with suppress(FootageError):  # reported when the clip is segmented
+        return 1 if item.kind == "image" else probe(item).num_frames or 0
+    return 0
+
+
+@contextmanager
+def parallel_chunks(
+    spec: PredictorSpec, clip: ReadableClip, uri: str, settings: Settings
+) -> Iterator[Iterator[ClipChunk] | None]:
+    """Provide all chunks of the footage at ``uri`` in order, or None if this process should segment them."""
+    is_sequential = spec.adaptation or spec.preset.pipeline.is_causal
+    if is_sequential or (clip.num_frames or 0) < MIN_FRAMES or max_workers(spec, MAX_WORKERS, settings) < MIN_WORKERS:
+        yield None
+        return
+    with map_in_order(spec, _ChunkByNumber(clip), settings, limit=MAX_WORKERS, reads={"the footage": [uri]}) as chunks:
+        yield None if chunks is None else map(_require_chunk, chunks)
+
+
+def _require_chunk(outcome: ClipChunk | BaseException) -> ClipChunk:
+    if isinstance(outcome, BaseException):
+        raise FootageError("crashed", str(outcome)) if isinstance(outcome, WorkerDiedError) else outcome
+    return outcome
+
+
+class _ChunkByNumber:
+    """Segments a chunk, or returns None beyond the clip. It decodes the clip again if the numbers do not ascend."""
+
+    def __init__(self, clip: ReadableClip) -> None:
+        self._clip = clip
+        self._number = 0
+        self._chunks: Iterator[ClipChunk] | None = None
+
+    def __call__(self, loaded: LoadedPredictor, number: int) -> ClipChunk | None:
+        if self._chunks is None or number <= self._number:
+            self._chunks = segment_chunks(loaded.predictor, self._clip, lambda each: each == self._number)
+        self._number = number
+        return next(self._chunks, None)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -20,7 +20,7 @@ from tasks.footage.search import FootageItem
 from tasks.ingest.cost import Cost, CostSample, ExpectedSize, Samples, sampled_cost
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import map_items, should_parallelise
-from tasks.segmentation.results.videos import frame_rate
+from tasks.segmentation.results.write import frame_rate
 from tasks.segmentation.runs.clip_run import ClipTask, SegmentOptions, segment_task
 from tasks.segmentation.runs.segment import reject_crash, workload
 from tasks.visualisation.video import VideoWriter

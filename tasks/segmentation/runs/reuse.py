@@ -23,7 +23,7 @@ from tasks.footage.frames import probe
 from tasks.footage.identity import stamp_of, video_id
 from tasks.footage.search import FootageItem
 from tasks.footage.times import capture_clock
-from tasks.registry.bundled import REALTIME
+from tasks.registry.registry import REALTIME
 from tasks.segmentation.provenance import PROVENANCE_FILE, MaskProvenance, parse_provenance
 from tasks.segmentation.results.finished import SUMMARY_FILE, cache_key, has_manual_work, read_summary
 from tasks.segmentation.results.result_folder import FOOTAGE_FILE

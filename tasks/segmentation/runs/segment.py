@@ -33,22 +33,17 @@ from tasks.base.local_paths import remember_paths
 from tasks.base.release import VERSION
 from tasks.base.settings import Settings
 from tasks.footage.albums import split_albums
-from tasks.footage.discovery import Discovery, discover
+from tasks.footage.discovery import Discovery, discover, possible_names, split_streams
 from tasks.footage.frames import DecodeOptions
-from tasks.footage.names import possible_names
 from tasks.footage.search import FootageItem
-from tasks.footage.streams import split_streams
-from tasks.prediction.chunk_store import chunk_store
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
-from tasks.prediction.workers import MIN_ITEMS, WorkerDiedError, map_items, should_parallelise
+from tasks.prediction.workers import MIN_ITEMS, WorkerDiedError, chunk_store, map_items, should_parallelise
 from tasks.segmentation.provenance import places_of
-from tasks.segmentation.results.cards import ClipCard
+from tasks.segmentation.results.finished import ClipCard
 from tasks.segmentation.results.formats import require_formats
 from tasks.segmentation.results.gallery import write_gallery
 from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
-from tasks.segmentation.runs.clip_run import ClipRun, ClipTask, SegmentOptions, segment_task
-from tasks.segmentation.runs.parallel_chunks import are_long
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import ClipRun, ClipTask, SegmentOptions, SegmentProgress, are_long, segment_task
 from tasks.storage.location import location
 from tasks.storage.retries import with_retries
 

@@ -25,8 +25,7 @@ from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import ClipIndex, FrameReader
 from tasks.dataset.snapshot import DatasetPin
 from tasks.experiment.config import DataConfig, ExperimentConfig
-from tasks.synthetic.random_scenes import random_scene
-from tasks.synthetic.recording import recorded
+from tasks.synthetic.random_scenes import random_scene, recorded
 from tasks.synthetic.scene import Scene
 from tasks.training.data.loader import PairReader
 from tasks.training.data.selection import training_clips

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from model.networks.dino_segmenter import FrozenTokens
 from model.video import presets
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from model.video.tracking.sam2 import Sam2Tracking
 from tasks.base.errors import ConfigError, ModelNotFoundError
 from tasks.base.release import RELEASE

@@ -17,7 +17,7 @@ from model.masks.boxes import Box, boxes_of
 from model.masks.regions import Region, regions_in
 from model.masks.resize import resize_nearest
 from model.masks.shapes import Image, Mask
-from model.methods.detector_network import FrameDetector, tone_of
+from model.methods.detector import FrameDetector, tone_of
 from model.video.camera import CameraMotion
 from model.video.detection import BoxTrack, find_tracks
 from model.video.objects import painted

@@ -21,8 +21,7 @@ from torch import distributed as dist
 from torch.utils.data import DataLoader, Dataset
 
 from model.masks.shapes import Image
-from model.methods.detector import Detector, DetectorConfig
-from model.methods.detector_network import FrameDetector
+from model.methods.detector import Detector, DetectorConfig, FrameDetector
 from model.networks.small_unet import folded
 from model.types import LossTerms
 from tasks.base.errors import ConfigError, DatasetError
@@ -34,8 +33,7 @@ from tasks.training.data.loader import Sample
 from tasks.training.detector import calibration
 from tasks.training.detector.calibration import is_new_camera, remember_field
 from tasks.training.detector.labels import LabelledWindow, Teachers
-from tasks.training.detector.material import RoundMaterial, WindowLabels, of_all_workers
-from tasks.training.detector.samples import compose
+from tasks.training.detector.samples import RoundMaterial, WindowLabels, compose, of_all_workers
 from tasks.visualisation.pictures import contact_sheet, overlay
 
 logger = logging.getLogger(__name__)

@@ -14,8 +14,8 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
+from tasks.compute.allocation import gpu_problem_of_worker
 from tasks.compute.contention import TRAINING, Claim, num_fitting
-from tasks.compute.devices import gpu_problem_of_worker
 from tasks.compute.shared_paths import SharedPath, read_paths, require_visible
 from tasks.training.state.job import TrainingJob
 

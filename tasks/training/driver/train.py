@@ -19,7 +19,7 @@ from model.methods import build_method
 from model.methods.detector import DetectorConfig
 from tasks.base.errors import ConfigError, ModelNotFoundError, StorageError
 from tasks.base.settings import Settings
-from tasks.compute.devices import select_device
+from tasks.compute.allocation import select_device
 from tasks.experiment.config import ExperimentConfig
 from tasks.registry.model_files import load_model, publish_copy, read_description, verify_model
 from tasks.registry.pyfunc import log_model
@@ -103,22 +103,7 @@ def train(
     register_as: str | None = None,
     on_progress: ProgressCallback = lambda progress: None,
 ) -> TrainingResult:
-    """Train ``experiment`` on a version of a dataset (the latest for None), resuming a run that was started before.
-
-    An experiment with refinement has two or three stages, each with a run of its own, and the last one's result is
-    returned. The first stage is the same experiment without refinement, and is reused if it was trained before.
-
-    Args:
-        joint: further datasets and versions to train on together with the first (see ``data/sampling.py``).
-        training_id: names the run; by default it is derived from the experiment, the data and the initial model.
-        initial_model: reference of a model to fine-tune.
-        register_as: name in MLflow's registry.
-        on_progress: called about once a second.
-
-    Raises:
-        DatasetError, ConfigError, StorageError, ModelNotFoundError: for bad input, before training starts.
-        TrainingError: if training diverges or its workers die too often.
-    """
+    """Run ``train_stages`` on a config as it is, with these datasets. The version None is the latest."""
     stages = with_weight_hashes(experiment, settings).stages()
     pins = pin_datasets([(dataset_uri, version), *joint])
     run = TrainingRun(

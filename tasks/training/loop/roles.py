@@ -13,9 +13,8 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.foreground.choose import SegmentRoles, choose_grouping, count_merged, count_roles
-from model.foreground.evidence import ClipEvidence
+from model.foreground.evidence import ClipEvidence, SegmentStatistics, moving_segments, object_segment
 from model.foreground.saliency import motion_saliency
-from model.foreground.statistics import SegmentStatistics, moving_segments, object_segment
 from model.images import resize_image
 from model.methods.base import FrameReconstructor, Method, Segmenter
 from model.optical_flow.dis import MIN_SIDE_PX, DisEstimator

@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from tasks.base.errors import ConfigError, TrainingError
+from tasks.base.release import code_version
 from tasks.base.settings import Settings
 from tasks.base.text import plural
 from tasks.dataset.snapshot import DatasetPin
 from tasks.dataset.windows import WindowSample
 from tasks.experiment.config import ExperimentConfig
-from tasks.registry.code_version import code_version
 from tasks.registry.model_files import ModelFiles, Provenance, read_model_files
 from tasks.registry.registry import resolve_model
 from tasks.training.data.sources import pin_dataset

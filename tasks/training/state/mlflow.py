@@ -19,7 +19,7 @@ from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_f
 
 from model.masks.shapes import Image
 from tasks.base.errors import ConfigError, StorageError
-from tasks.registry.code_version import code_version
+from tasks.base.release import code_version
 from tasks.registry.runs import MetricPoint, PendingPoints, TrackedRun, find_or_create_run, flatten, open_run
 from tasks.registry.versions import RIVAL
 from tasks.storage.location import Location

@@ -32,8 +32,7 @@ from tasks.base import errors
 from tasks.base.errors import ConfigError, DatasetError, FootageError, GwmError, TrainingError
 from tasks.base.release import VERSION, stamped, unstamped
 from tasks.base.settings import Settings
-from tasks.dataset.catalog import open_dataset
-from tasks.dataset.identity import earlier_state
+from tasks.dataset.catalog import earlier_state, open_dataset
 from tasks.dataset.snapshot import DatasetPin
 from tasks.experiment.config import ExperimentConfig, resolve_experiment
 from tasks.experiment.presets import Override

@@ -6,9 +6,8 @@ import pytest
 import torch
 
 from model.foreground.choose import SegmentRoles, choose_grouping
-from model.foreground.evidence import ClipEvidence
+from model.foreground.evidence import ClipEvidence, SegmentStatistics, object_segment
 from model.foreground.similarity import semantic_affinity, semantic_alignment
-from model.foreground.statistics import SegmentStatistics, object_segment
 
 
 def disc_before_halves() -> torch.Tensor:

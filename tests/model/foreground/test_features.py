@@ -9,9 +9,8 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from model.errors import InputError, WeightsError
-from model.foreground.features import FEATURE_NAMES, DinoFeatures, feature_source
-from model.foreground.merging import merge_segments
-from model.networks.dino_vit import DinoKeys
+from model.foreground.merging import FEATURE_NAMES, DinoFeatures, feature_source, merge_segments
+from model.networks.backbones import DinoKeys
 from model.types import Segmentation
 from tests.shared import GOLDEN, shared_or_skip
 

@@ -10,9 +10,8 @@ from torch import Tensor
 
 from model.errors import InputError
 from model.foreground.choose import SegmentRoles, choose_grouping, colour_contrast, count_roles, group_mask
-from model.foreground.evidence import ClipEvidence, all_groupings, centre_weights
+from model.foreground.evidence import ClipEvidence, SegmentStatistics, all_groupings, centre_weights, moving_segments
 from model.foreground.saliency import global_motion, motion_saliency
-from model.foreground.statistics import SegmentStatistics, moving_segments
 
 HEIGHT, WIDTH = 36, 64
 

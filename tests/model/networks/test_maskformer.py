@@ -12,8 +12,15 @@ from model.errors import InputError, WeightsError
 from model.methods import build_method
 from model.methods.gwm import Gwm, GwmConfig
 from model.methods.released import convert_released_head
-from model.networks.maskformer import MaskFormer, MaskFormerConfig, cut_to_image, fit_to_image
-from model.networks.maskformer_head import PixelDecoder, QueryDecoder, sine_positions
+from model.networks.maskformer import (
+    MaskFormer,
+    MaskFormerConfig,
+    PixelDecoder,
+    QueryDecoder,
+    cut_to_image,
+    fit_to_image,
+    sine_positions,
+)
 from model.types import FramePair
 from tests.architecture import imports_of, project_modules
 

@@ -12,7 +12,7 @@ from torchvision.models import resnet50
 from torchvision.models.swin_transformer import SwinTransformer as TorchvisionSwin
 
 from model.errors import WeightsError
-from model.networks.dino_vit import DinoKeys
+from model.networks.backbones import DinoKeys
 from model.networks.pretrained import convert_backbone, recognise_backbone
 from tests.shared import GOLDEN, shared_or_skip
 from tests.tasks.support.checkpoints import State, dino_full, dino_state, microsoft_swin, moby, small_swin

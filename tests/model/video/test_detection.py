@@ -12,7 +12,7 @@ from model.masks.resize import resize_linear
 from model.masks.shapes import iou
 from model.masks.upsampling import paint_regions
 from model.video.foreground import ForegroundDetector, FrameForeground
-from model.video.stream import Stream
+from model.video.realtime import Stream
 from model.video.tracking.atlas import _extents, pack, tiles_of
 from model.video.tracking.detection import detect
 from recipes.cameras.crowds import drawn_kinds

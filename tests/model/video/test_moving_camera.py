@@ -16,8 +16,8 @@ from model.video.cues.small_objects import independence, with_small_objects
 from model.video.follower import CameraFollower
 from model.video.keyframes import Keyframes
 from model.video.plate import RunningPlate
+from model.video.realtime import Stream
 from model.video.registration import MAX_ERROR_PX, register, transformed, warp_plane
-from model.video.stream import Stream
 from model.video.tracking.appearance import InstanceEmbedding, with_appearance
 from model.video.tracking.identities import ChunkTracks, ClipIdentities, TrackFilter
 from recipes.cameras.material import Material

@@ -11,13 +11,12 @@ from torch.nn import functional as F
 from model.errors import InputError
 from model.masks.shapes import iou
 from model.sam2.image import Features, Outlines
-from model.sam2.memory import Memory
-from model.sam2.network import Sam2
+from model.sam2.network import Memory, Sam2
 from model.video.chunk import ChunkResult, Networks
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.sam2 import Sam2Tracking
-from tasks.weights.sam2 import read_sam2
+from tasks.weights.features import read_sam2
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.moving_square import ColourMethod
 

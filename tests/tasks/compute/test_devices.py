@@ -13,8 +13,8 @@ import torch
 import gwm
 from tasks.base.errors import ConfigError
 from tasks.base.settings import Settings
+from tasks.compute.allocation import select_device, usable_device
 from tasks.compute.cluster import running_nodes
-from tasks.compute.devices import select_device, usable_device
 from tasks.compute.shares import Node
 from tasks.synthetic.random_scenes import random_scene
 

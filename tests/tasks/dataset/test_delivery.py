@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from tasks.base.errors import StorageError
-from tasks.dataset.delivery import FinishedShard, Outbox, etags
+from tasks.dataset.writer import FinishedShard, Outbox, etags
 from tasks.storage.hashing import hash_bytes
 from tasks.storage.location import Location, location
 
@@ -48,7 +48,7 @@ def test_a_failed_delivery_is_an_error_and_leaves_no_files(tmp_path: Path) -> No
 
 def test_an_upload_is_checked_by_its_etag(tmp_path: Path, s3_root: str) -> None:
     target = location(s3_root) / "shard.parquet"
-    with patch("tasks.dataset.delivery._stored_sha256", side_effect=AssertionError("read back, though the ETag tells")):
+    with patch("tasks.dataset.writer._stored_sha256", side_effect=AssertionError("read back, though the ETag tells")):
         for _ in range(2):  # an unpublished one of the same bytes is written again
             _finished(tmp_path, "shard", target).deliver()
     assert target.size() == 256 * 40
@@ -59,7 +59,7 @@ def test_without_a_known_etag_the_object_is_read_back(tmp_path: Path, s3_root: s
     shard = _finished(tmp_path, "shard", location(s3_root) / "shard.parquet")
     if is_damaged:  # as if the bytes had changed on their way
         shard.file.write_bytes(b"x" * shard.file.stat().st_size)
-    with patch("tasks.dataset.delivery.etags", return_value={"of what was encrypted"}):
+    with patch("tasks.dataset.writer.etags", return_value={"of what was encrypted"}):
         if is_damaged:
             with pytest.raises(StorageError, match=r"bytes with ETag .* other than the"):
                 shard.deliver()

@@ -13,7 +13,7 @@ from safetensors.torch import save_file
 
 from model.metrics.image import f_beta_above, thresholds
 from model.metrics.video import PROTOCOLS
-from model.networks.dino_vit import DinoKeys
+from model.networks.backbones import DinoKeys
 from tasks.base.errors import FootageError, GwmError, InputError, ModelNotFoundError
 from tasks.base.settings import Settings
 from tasks.evaluation.benchmarks import open_benchmark

@@ -9,7 +9,7 @@ import cv2
 import numpy as np
 import pytest
 
-from tasks.evaluation.stored import score_rendered_results
+from tasks.evaluation.objects import score_rendered_results
 from tasks.synthetic.footage import render_footage
 
 

@@ -14,10 +14,9 @@ import pytest
 from PIL import Image
 
 from tasks.base.errors import FootageError, InputError, TransientStorageError
-from tasks.footage.discovery import discover
+from tasks.footage.discovery import MAX_CLIP_NAME_BYTES, clip_names, discover
 from tasks.footage.files import list_images, natural_key, open_footage
 from tasks.footage.frames import iterate_frames
-from tasks.footage.names import MAX_CLIP_NAME_BYTES, clip_names
 from tests.shared import DAVIS, shared_or_skip
 from tests.video_files import CODECS, write_video
 

@@ -13,7 +13,7 @@ from tasks.base.options import IngestPolicy
 from tasks.dataset.catalog import open_dataset
 from tasks.footage.albums import find_albums
 from tasks.footage.discovery import discover
-from tasks.footage.libraries import ALBUMS, EXCLUDED, HOUSEKEEPING, OWN_EXPORTS
+from tasks.footage.search import ALBUMS, EXCLUDED, HOUSEKEEPING, OWN_EXPORTS
 from tasks.ingest.ingest import prepare_ingest
 from tasks.inspection.export import export_dataset
 from tasks.storage.location import location

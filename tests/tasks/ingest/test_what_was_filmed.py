@@ -20,7 +20,7 @@ from tasks.dataset.rows import time_range
 from tasks.experiment.config import load_experiment
 from tasks.footage.discovery import discover
 from tasks.footage.frames import iterate_frames
-from tasks.footage.libraries import INTERLEAVED
+from tasks.footage.search import INTERLEAVED
 from tasks.ingest import ingest as ingest_module
 from tasks.ingest import rows
 from tasks.ingest.excerpts import find_excerpts

@@ -27,7 +27,7 @@ from tasks.inspection.detection_frames import (
     within_budget,
 )
 from tasks.inspection.export import export_dataset
-from tasks.segmentation.measures import Seen
+from tasks.segmentation.objects import Seen
 from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip
 

@@ -9,7 +9,7 @@ from tasks.base.errors import ConfigError, DatasetError, WeightsError
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.publish import publish
 from tasks.experiment.config import load_experiment
-from tasks.labelling.cache import label_datasets
+from tasks.labelling import label_datasets
 from tasks.registry.model_files import load_model
 from tasks.training.data.teachers import teacher_files
 from tasks.training.driver.continuation import inherited_overrides

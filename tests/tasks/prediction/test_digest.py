@@ -13,12 +13,12 @@ import pytest
 
 from model.methods.things import ThingsConfig
 from model.video import presets
-from model.video.config import PredictorConfig
+from model.video.presets import PredictorConfig
 from model.video.tracking.sam2 import Sam2Tracking
 from tasks.prediction.spec import PredictorSpec
 from tasks.registry import digest
-from tasks.registry.bundled import realtime_files
 from tasks.registry.model_files import read_model_files
+from tasks.registry.registry import realtime_files
 from tasks.weights.bundled import CLICK_NETWORK, DETECTOR_NETWORK, MOTION_MODEL, THINGS_MODEL
 from tasks.weights.catalogue import NAMED_WEIGHTS, SAM2_WEIGHTS
 from tests.tasks.support.tiny_models import saved_model

@@ -9,8 +9,8 @@ import torch
 
 from model.video.camera import CameraEstimation
 from model.video.chunk import ChunkResult, Networks, Pipeline
-from model.video.config import PredictorConfig
 from model.video.predictor import VideoPredictor
+from model.video.presets import PredictorConfig
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.prediction.clips import memory_clip, segment_chunks

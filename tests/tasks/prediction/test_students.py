@@ -14,8 +14,8 @@ from tasks.base.errors import InputError
 from tasks.experiment.config import ExperimentConfig, load_experiment
 from tasks.experiment.upgrade import upgraded
 from tasks.prediction.networks import preset_of_method
-from tasks.registry.bundled import realtime_files
 from tasks.registry.model_files import Provenance, load_model, save_model, unpack_weights
+from tasks.registry.registry import realtime_files
 from tasks.served_model import ServedModel
 from tasks.storage.location import location
 from tasks.training.driver.continuation import inherited_overrides

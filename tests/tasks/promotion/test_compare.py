@@ -15,7 +15,7 @@ from tasks.promotion.compare import Comparison
 from tasks.promotion.excerpts import Segmented, choose_excerpts
 from tasks.promotion.scoring import CueExtractor, score_masks
 from tasks.promotion.verdict import ADDED, REMOVED, difference_picture
-from tasks.registry.bundled import realtime_files
+from tasks.registry.registry import realtime_files
 from tasks.training.data.teachers import teacher_key
 from tasks.training.plans import plan_training
 from tests.tasks.support.training_data import local_settings, textured_frame, write_dataset
@@ -86,7 +86,7 @@ def test_a_clear_outcome_needs_few_excerpts_and_the_teacher_does_not_run_again(t
         write_pseudo_labels(window, teacher_key(plan.teacher), 255 * ids, ids=ids.astype(np.uint16))
     segmented = []
 
-    def find_nothing(spec, excerpts, settings):
+    def find_nothing(spec, excerpts, settings, on_segmented):
         segmented.extend(excerpts)
         labels = (each.read_labels(teacher_key(plan.teacher)) for each in excerpts)
         return [Segmented(masks=each.masks & False, ids=[0 * ids for ids in each.ids]) for each in labels]

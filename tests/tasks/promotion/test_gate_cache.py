@@ -18,7 +18,7 @@ from tasks.base.errors import StorageError
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.gate_cache import evict_unused
 from tasks.experiment.config import load_experiment
-from tasks.labelling.cache import label_datasets
+from tasks.labelling import label_datasets
 from tasks.promotion.compare import Comparison
 from tasks.registry.model_files import read_model_files
 from tasks.storage.location import Location, location

@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.clicks import deepest
 from model.masks.shapes import iou
-from tasks.review.local_edits.clicks import LabelFreeClicks
+from tasks.review.local_edits import LabelFreeClicks
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.support.two_squares import pictures
 

@@ -2,7 +2,7 @@ import numpy as np
 import pytest
 
 from model.masks.shapes import iou
-from tasks.review.local_edits.clicks import LabelFreeClicks
+from tasks.review.local_edits import LabelFreeClicks
 from tasks.review.propagation import propagate_edit
 from tasks.review.session.worker import FrameStore
 

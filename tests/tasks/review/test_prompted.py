@@ -26,7 +26,7 @@ from tasks.review.corrections import (
 )
 from tasks.review.propagation import choose_keyframes, shot_around
 from tasks.review.session.open_clip import OpenClip
-from tasks.weights.sam2 import load_sam2
+from tasks.weights.features import load_sam2
 from tests.shared import SHARED, shared_or_skip
 from tests.tasks.review.test_session import wait
 from tests.tasks.support.moving_square import overlap
@@ -119,7 +119,7 @@ def test_an_earlier_keyframe_keeps_its_mask_and_gains_the_changes():
 
 
 def test_sam2_is_not_downloaded_when_disabled(monkeypatch):
-    monkeypatch.setattr("tasks.weights.sam2.fetch_weights", lambda *_, **__: pytest.fail("downloaded"))
+    monkeypatch.setattr("tasks.weights.features.fetch_weights", lambda *_, **__: pytest.fail("downloaded"))
     monkeypatch.setenv("GWM_FEATURES", "auto")
     monkeypatch.setenv("GWM_CLICKS", "label-free")
     assert load_sam2() is None

@@ -148,7 +148,7 @@ def test_an_object_of_one_pixel_is_listed_and_deleted(tmp_path: Path, monkeypatc
         ids[0, 0] = 10 * (frame == 1)
         return ids
 
-    monkeypatch.setattr("tasks.segmentation.measures._SIDE", WIDTH // 4)  # as for larger frames
+    monkeypatch.setattr("tasks.segmentation.objects._SIDE", WIDTH // 4)  # as for larger frames
     monkeypatch.setattr(crowd, "label_map", label_map)
     monkeypatch.setattr(crowd, "NUM_FRAMES", 3)
     opened = OpenClip(crowd.write_result(tmp_path))

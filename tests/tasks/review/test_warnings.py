@@ -9,7 +9,7 @@ import pytest
 
 from tasks.review.session.monitor import MaskWarning, find_warnings
 from tasks.review.session.open_clip import OpenClip
-from tasks.segmentation.measures import measure, small
+from tasks.segmentation.objects import measure, small
 from tests.tasks.support.two_squares import segmented, write_video
 
 

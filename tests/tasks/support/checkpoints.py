@@ -12,7 +12,7 @@ from timm.models.swin_transformer import SwinTransformer
 from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor
 
-from model.networks.dino_vit import DinoKeys
+from model.networks.backbones import DinoKeys
 from model.weights import save_state_dict
 
 State = dict[str, Tensor]

@@ -42,9 +42,8 @@ TASKS = str(Path(tasks.__file__).parent) + os.sep
 _LOOK_SECONDS = 0.01
 MAKES_VISIBLE = (
     "dataset/writer",
-    "dataset/_delivery",
-    "dataset/_publish",
-    "dataset/_tables",
+    "dataset/publish",
+    "dataset/tables",
     "dataset/rejections",
     "storage/",
 )

@@ -10,13 +10,12 @@ from numpy.typing import NDArray
 
 from model.methods.gwm import GwmConfig
 from tasks.base.settings import Settings
-from tasks.dataset.delivery import Outbox
 from tasks.dataset.flow_codec import encode_flow
 from tasks.dataset.publish import publish
 from tasks.dataset.recipe import Recipe
 from tasks.dataset.schema import SCHEMA_VERSION
 from tasks.dataset.snapshot import WrittenShard
-from tasks.dataset.writer import FrameRow, VideoLabel, write_video
+from tasks.dataset.writer import FrameRow, Outbox, VideoLabel, write_video
 from tasks.experiment.config import DataConfig, ExperimentConfig, OptimisationConfig, RecordingConfig
 from tasks.storage.hashing import hash_bytes
 

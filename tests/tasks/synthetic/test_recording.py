@@ -7,8 +7,7 @@ import numpy as np
 import pytest
 
 from tasks.base.errors import InputError
-from tasks.synthetic.random_scenes import random_scene
-from tasks.synthetic.recording import recorded
+from tasks.synthetic.random_scenes import random_scene, recorded
 
 
 def test_frames_lose_detail_and_gain_noise_but_show_the_same() -> None:

@@ -22,8 +22,15 @@ from model.types import FramePair
 from tasks.base.errors import DatasetError, InputError
 from tasks.experiment.config import ExperimentConfig, resolve_experiment
 from tasks.footage.search import FootageItem
-from tasks.training.adaptation import AdaptationOptions, ClipAdapter, adapt_method, adaptation_rate, anchor_term
-from tasks.training.data.clip_samples import choose_pairs, clip_samples
+from tasks.training.adaptation import (
+    AdaptationOptions,
+    ClipAdapter,
+    adapt_method,
+    adaptation_rate,
+    anchor_term,
+    choose_pairs,
+    clip_samples,
+)
 from tasks.training.loop.step import learning_rate_at
 from tests.model.methods.test_dino import attached, batch_of
 from tests.model.methods.test_learning import AMD, scene

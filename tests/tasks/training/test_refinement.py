@@ -8,11 +8,10 @@ from typing import Any
 import pytest
 import torch
 
-from model.networks.dino_vit import DinoKeys
+from model.networks.backbones import DinoKeys
 from model.refinement import RefinementConfig
 from model.weights import save_state_dict
-from pipelines.request import TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import TrainingRequest, resolve
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.frames import FrameReader
 from tasks.experiment.config import ExperimentConfig

@@ -3,8 +3,7 @@
 import pytest
 import torch
 
-from pipelines.request import TrainingRequest
-from pipelines.resolve import resolve
+from pipelines.resolve import TrainingRequest, resolve
 from pipelines.runtime.environment import EXPERIMENTS, load_settings
 from tasks.dataset.catalog import open_dataset
 from tasks.experiment.config import load_experiment

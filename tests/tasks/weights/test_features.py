@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from model.networks.dino_vit import DinoKeys
+from model.networks.backbones import DinoKeys
 from model.weights import save_state_dict
 from tasks.base.errors import GwmError
 from tasks.evaluation.evaluate import evaluate

@@ -11,7 +11,7 @@ import pytest
 
 from tasks.footage.discovery import discover
 from tasks.footage.frames import DecodeOptions, iterate_frames
-from tasks.segmentation.results.videos import open_video
+from tasks.segmentation.results.write import open_video
 from tasks.visualisation.video import convert_timecode
 
 FPS = 25

@@ -18,8 +18,7 @@ import gwm
 from tasks.base.errors import InputError
 from tasks.segmentation.objects import read_ids
 from tasks.segmentation.results.corrected import CorrectedClip, write_corrected
-from tasks.segmentation.runs.clip_run import SegmentOptions
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentOptions, SegmentProgress
 from tasks.segmentation.runs.segment import SegmentResult, segment
 from tasks.storage.location import location
 from tests.tasks.segmentation.results.test_audio import BEEP_SECONDS, beep_seconds, write_footage

@@ -14,11 +14,10 @@ import pytest
 
 from tasks.base.errors import Rejection
 from tasks.footage.search import FootageItem
-from tasks.segmentation.results.cards import ClipCard
-from tasks.segmentation.results.finished import read_any_summary
+from tasks.segmentation.results.finished import ClipCard, read_any_summary
 from tasks.segmentation.results.gallery import read_page, write_gallery
 from tasks.segmentation.results.result_folder import POSTER_FILE, RESULT_FILE, ResultFolder
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentProgress
 from tasks.segmentation.runs.segment import _Outcomes, clip_tasks
 from tasks.storage.location import location
 from tests.tasks.segmentation.runs.test_segment import run, write_frames

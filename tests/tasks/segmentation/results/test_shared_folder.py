@@ -13,7 +13,7 @@ from tasks.base.local_paths import restore_path
 from tasks.footage.discovery import discover
 from tasks.segmentation.results.gallery import read_page
 from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentProgress
 from tasks.storage.location import Location, location
 from tests.tasks.segmentation.runs.test_segment import run, write_frames, write_video
 

@@ -16,7 +16,7 @@ from tasks.prediction.clips import footage_clip, predict_clip
 from tasks.registry.model_files import load_model
 from tasks.registry.registry import resolve_model
 from tasks.segmentation.objects import read_clip_ids
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentProgress
 from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.tasks.support.predictors import in_memory

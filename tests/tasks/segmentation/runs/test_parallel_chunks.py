@@ -18,11 +18,10 @@ from tasks.base.settings import Settings
 from tasks.compute.scheduler import PoolResult
 from tasks.compute.shares import PoolResources
 from tasks.footage.discovery import discover
-from tasks.prediction.chunk_store import chunk_store
 from tasks.prediction.spec import PredictorSpec
+from tasks.prediction.workers import chunk_store
 from tasks.segmentation.objects import read_clip_ids
-from tasks.segmentation.runs.clip_run import SegmentOptions, segment_task
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentOptions, SegmentProgress, segment_task
 from tasks.segmentation.runs.segment import SegmentResult, clip_tasks, segment
 from tasks.storage.location import location
 from tests.model.video.staged_clips import CLIPS
@@ -69,7 +68,7 @@ def require_equal(one: Path, many: Path) -> None:
 @pytest.fixture
 def _every_clip_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("MIN_FRAMES", "MIN_WORKERS"):
-        monkeypatch.setattr(f"tasks.segmentation.runs.parallel_chunks.{name}", 1)
+        monkeypatch.setattr(f"tasks.segmentation.runs.clip_run.{name}", 1)
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ from model.types import Segmentation
 from tasks.base.errors import FootageError, InputError, StorageError
 from tasks.segmentation.results.gallery import read_page
 from tasks.segmentation.results.result_folder import RESULT_FILE, ResultFolder
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentProgress
 from tasks.segmentation.runs.segment import SegmentResult, segment
 from tasks.storage.location import Location, location
 from tasks.visualisation.video import VideoWriter

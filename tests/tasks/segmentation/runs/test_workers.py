@@ -15,7 +15,7 @@ from tasks.base.settings import Settings
 from tasks.compute.shares import PoolResources
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import _Worker, map_items, should_parallelise
-from tasks.segmentation.runs.progress import SegmentProgress
+from tasks.segmentation.runs.clip_run import SegmentProgress
 from tasks.segmentation.runs.segment import SegmentResult, segment
 from tests.tasks.segmentation.runs.test_without_model import MOVING, scene, write
 

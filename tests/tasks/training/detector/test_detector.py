@@ -15,8 +15,7 @@ import torch
 
 import gwm
 from model.masks.regions import regions_in
-from model.methods.detector import Detector
-from model.methods.detector_network import FrameDetector
+from model.methods.detector import Detector, FrameDetector
 from model.networks.frozen_vit import FrozenVit
 from model.video.background import temporal_median
 from model.video.detection import find_from_middle

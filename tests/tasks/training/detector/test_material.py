@@ -11,7 +11,7 @@ from torch import distributed as dist
 
 from tasks.base.errors import TrainingError
 from tasks.training.detector.labels import LabelledFrame
-from tasks.training.detector.material import RoundMaterial
+from tasks.training.detector.samples import RoundMaterial
 
 PLANES = [np.random.default_rng(side).integers(256, size=(side, 40, 8), dtype=np.uint8) for side in (16, 32, 16)]
 WINDOWS = [([LabelledFrame(each, np.zeros(2), np.zeros((1, 2)), np.zeros((0, 2)))], []) for each in PLANES]

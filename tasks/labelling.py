@@ -1,4 +1,4 @@
-"""Computes what a training reads besides its dataset: the teacher's pseudo-labels and the cached keyframes.
+"""Computes what a training reads besides its dataset: the pseudo-labels of its teacher and head, and the keyframes.
 
 One Ray task handles one window, and only windows that lack something are handed out.
 """
@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Container, Sequence
-from contextlib import nullcontext
+from collections.abc import Container, Iterator, Sequence
+from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import compress
@@ -23,9 +23,12 @@ from model.masks.soft import WHOLE_FRAME, crop_mask, roi_slices
 from model.networks.dino_segmenter import DinoSegmenter, FrozenTokens, resize_input
 from model.threads import mapped
 from model.types import FramePair
+from model.video import presets
 from model.video.cues.trained import rois_around
-from model.video.predictor import FRAME_RATE
-from tasks.base.errors import DatasetError
+from model.video.predictor import FRAME_RATE, FramePrediction, VideoPredictor
+from model.video.presets import PredictorConfig
+from tasks.base.errors import DatasetError, StorageError, WeightsError
+from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.base.text import plural
 from tasks.dataset.catalog import open_dataset
@@ -46,17 +49,19 @@ from tasks.dataset.pseudo_labels import has_pseudo_labels, label_file, read_pseu
 from tasks.dataset.snapshot import DatasetPin
 from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.experiment.config import ExperimentConfig
-from tasks.labelling.pseudo_labels import predict_window, teacher_spec
-from tasks.prediction.clips import stored_clip
-from tasks.prediction.measurements import sharing_measurements, window_changes
-from tasks.prediction.pseudo_labels import storing_pseudo_labels
+from tasks.footage.frames import Frame
+from tasks.prediction.clips import predict_clip, stored_clip
+from tasks.prediction.networks import choose_preset, preset_of_method
+from tasks.prediction.pseudo_labels import sharing_measurements, storing_pseudo_labels, window_changes
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import WorkerDiedError, map_items
 from tasks.promotion.compare import windows_to_measure
+from tasks.registry.model_files import read_model_files
 from tasks.segmentation.dataset import PUBLISH_SECONDS, MaskCommitter, mask_clip, mask_method
 from tasks.storage.location import prove_writable
 from tasks.storage.retries import with_retries
-from tasks.training.data.teachers import TEACHERS, teacher_key
+from tasks.training.data.selection import shows_motion
+from tasks.training.data.teachers import HEAD_PREFIX, TEACHERS, head_key, teacher_files, teacher_key
 from tasks.training.driver.train import with_weight_hashes
 from tasks.training.plans import TrainingPlan, plan_training
 from tasks.weights.features import fetch_backbone
@@ -65,6 +70,47 @@ logger = logging.getLogger(__name__)
 
 _VIEW_SIZE = (128, 224)  # of a view of 16:9
 _NUM_READERS = 4
+
+_BUDGET = 0.1  # of teacher.max_frames; a head changes every night, so its labels are not reused
+_MAX_FOUND = 0.5  # of the frames of a window
+
+
+def predict_window(predictor: VideoPredictor, window: Window) -> Iterator[tuple[Frame, FramePrediction]]:
+    """Yield each frame of a window with its prediction, as ``gwm segment`` would make it for these frames alone."""
+    reader = FrameReader.of_clip(window.dataset, window.clip)
+    with closing(predict_clip(predictor, stored_clip(reader, 0, window.frames))) as predictions:
+        yield from predictions
+
+
+def teacher_spec(name: str, settings: Settings) -> PredictorSpec:
+    """Return the predictor of a preset or of a trained teacher."""
+    if name in TEACHERS:
+        return PredictorSpec(preset=teacher_preset(name))
+    files = teacher_files(name, settings)
+    return PredictorSpec(preset=preset_of_method(files.experiment.method), files=files)
+
+
+def teacher_preset(name: str) -> PredictorConfig:
+    """Return the preset of a teacher, after downloading the weights that it needs."""
+    if not TEACHERS[name].pipeline.uses_objectness:
+        return TEACHERS[name]
+    preset = choose_preset(quick=name == presets.QUICK.name, sam2=name.endswith("-sam2"))
+    if preset.name != name:
+        raise WeightsError(
+            f"the teacher {name} needs DINOv2, which is unavailable or switched off by GWM_FEATURES=none: train when "
+            "it can be downloaded, or accept coarser masks with --set teacher.preset=no-features"
+        )
+    return preset
+
+
+def is_teacher_available(experiment: ExperimentConfig) -> bool:
+    """Return whether the weights of a training's teacher are here or can be downloaded."""
+    try:
+        if (teacher := plan_training(experiment).teacher) in TEACHERS:
+            teacher_preset(teacher)
+    except WeightsError:
+        return False
+    return True
 
 
 class _Missing(NamedTuple):
@@ -84,7 +130,7 @@ def label_datasets(
     experiment: ExperimentConfig,
     datasets: Sequence[DatasetPin],
     settings: Settings,
-    on_progress: Callable[[int, int], None] = lambda done, total: None,
+    on_progress: OnProgress = no_progress,
     sample: WindowSample | None = None,
 ) -> int:
     """Compute the pseudo-labels and keyframes that a training still lacks; return the number of frames labelled.
@@ -133,7 +179,7 @@ def label_windows(
     key: str,
     compared: Container[str],
     settings: Settings,
-    on_progress: Callable[[int, int], None],
+    on_progress: OnProgress,
 ) -> None:
     """Store a predictor's pseudo-labels where they are missing. The ``compared`` windows share measurements."""
     unlabelled = _unlabelled(windows, key)
@@ -180,7 +226,7 @@ def _compute(
     spec: PredictorSpec,
     work: _Work,
     settings: Settings,
-    on_progress: Callable[[int, int], None],
+    on_progress: OnProgress,
 ) -> None:
     total = count_frames(each.window for each in missing)
     done = 0
@@ -270,3 +316,32 @@ class _Work:
             self._backbone = backbone
         tokens = self._backbone.tokens(image[None], self._tokens.input_size(image.shape[1], image.shape[2]))
         return replace(small, tokens=tokens[0].cpu())
+
+
+def label_with_head(
+    model_uri: str,
+    plan: TrainingPlan,
+    datasets: Sequence[DatasetPin],
+    settings: Settings,
+    on_progress: OnProgress,
+) -> str:
+    """Store the pseudo-labels that are missing, delete those of earlier heads, and return their key."""
+    assert plan.teacher
+    files = read_model_files(model_uri)
+    key = head_key(files.weights_sha256)
+    windows = list[Window]()
+    for window in plan.windows(datasets).training:
+        if count_frames(windows) < _BUDGET * plan.max_frames and _is_unexplained(window, teacher_key(plan.teacher)):
+            windows.append(window)
+    for root in {label_file(window, key).parent.parent for window in windows}:
+        with suppress(StorageError):  # another training was faster
+            earlier = (each for each in root.list_folders() if each.name.startswith(HEAD_PREFIX) and each.name != key)
+            evict((file for folder in earlier for file in folder.list()), num_kept=0)
+    spec = PredictorSpec(preset=preset_of_method(files.experiment.method), files=files)
+    label_windows(windows, spec, key, windows_to_measure(plan, datasets), settings, on_progress)
+    return key
+
+
+def _is_unexplained(window: Window, teacher: str) -> bool:
+    has_objects = read_pseudo_labels(window, teacher).max((1, 2)) > 127
+    return len(window.frames) > 1 and has_objects.mean() <= _MAX_FOUND and shows_motion(window)

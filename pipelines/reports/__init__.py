@@ -1,1 +1,0 @@
-"""What the flows return, log, and attach to their runs as tables."""

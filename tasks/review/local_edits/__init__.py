@@ -1,1 +1,0 @@
-"""Clicks that a label-free network interprets. They change only nearby pixels."""
