@@ -193,7 +193,7 @@ def test_a_backbone_that_is_not_whole_is_an_error(settings: Settings, tmp_path: 
     del state["norm.bias"]
     state |= {"blocks.0.attn.gate": torch.ones(64), "blocks.1.mlp.fc2.bias": torch.ones(3)}
     torch.save(state, tmp_path / "gated.pth")
-    faults = r"norm.bias is missing; .*fc2.bias is \(3,\), expected \(64,\); .*attn\.gate is not part of the network"
+    faults = r"norm.bias is missing; .*attn\.gate is not part of the network; .*fc2.bias is \(3,\), expected \(64,\)"
     refused(settings, tmp_path / "gated.pth", faults)
 
 
