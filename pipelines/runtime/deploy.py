@@ -42,7 +42,7 @@ from pipelines.runtime.edits import (
 )
 from pipelines.runtime.environment import AUTO, load_settings
 from pipelines.runtime.servers import WORK_POOL, given_variables, module
-from pipelines.runtime.upgrade import REMOVED_DEPLOYMENT, upgraded_parameters
+from pipelines.runtime.upgrade import REMOVED_DEPLOYMENT, upgraded_defaults, upgraded_parameters
 from tasks.base.credentials import redact
 from tasks.base.documents import load_yaml, read_document
 from tasks.base.settings import Settings
@@ -200,7 +200,7 @@ def _deploy(client: SyncPrefectClient, entry: Entry, template: _Tree, variables:
 
 def _record_of(deployment: DeploymentResponse) -> _Tree | None:
     found = _RECORD_PATTERN.search(deployment.description or "")
-    return json.loads(found[1]) if found else None
+    return upgraded_defaults(json.loads(found[1])) if found else None
 
 
 def _defaults(entry: Entry, variables: dict[str, str]) -> _Tree:

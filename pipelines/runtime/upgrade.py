@@ -39,3 +39,9 @@ def upgraded_parameters(name: str, parameters: Mapping[str, Any]) -> dict[str, A
         if given := {key: value for key, value in flat.items() if value is not None}:
             upgraded[group] = upgraded.get(group, {}) | given
     return upgraded
+
+
+def upgraded_defaults(record: dict[str, Any]) -> dict[str, Any]:
+    """Return the record of a deployment's defaults with its schedules by slug. The first records listed only slugs."""
+    schedules = record["schedules"]
+    return record | {"schedules": dict.fromkeys(schedules)} if isinstance(schedules, list) else record

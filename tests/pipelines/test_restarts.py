@@ -24,7 +24,7 @@ from pipelines.runtime.edits import clear_secrets, former_defaults, parse_entry,
 from pipelines.runtime.environment import load_settings
 from pipelines.runtime.servers import WORK_POOL
 from pipelines.runtime.status import read_status
-from pipelines.runtime.upgrade import upgraded_parameters
+from pipelines.runtime.upgrade import upgraded_defaults, upgraded_parameters
 from tests.architecture import ROOT
 from tests.pipelines.test_deployments import DEPLOYMENTS
 
@@ -285,3 +285,9 @@ def test_the_cursor_of_a_failed_statement_does_not_stall_the_server(tmp_path, is
     command = [sys.executable, "-c", script, tmp_path / "db", str(is_closed)]
     finished = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
     assert (finished.returncode == 0, "database is locked" in finished.stderr) == (is_closed, not is_closed)
+
+
+def test_a_record_of_slugs_keeps_an_edited_schedule_and_does_not_restore_a_deleted_one():
+    record = upgraded_defaults({"schedules": ["a", "b"]})
+    present = {"a": {"cron": "own"}}
+    assert with_edits(record["schedules"], present, {"a": {"cron": "new"}, "b": {"cron": "new"}}) == present
