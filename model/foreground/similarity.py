@@ -22,7 +22,8 @@ _MAX_GRID = (32, 56)
 DILATION = 3
 """Kernel size by which a match is dilated. IMAS: 3 on DAVIS2016, 7 on SegTrackv2 and FBMS59."""
 
-_MAX_WIDTH, _MAX_HEIGHT = 0.8, 0.9
+_MAX_WIDTH = 0.8
+_MAX_HEIGHT = 0.9
 """Fractions of the image's width and height that a match may span (IMAS)."""
 
 # minimum cosine of similar patches, and W between all others (RCF's released code)

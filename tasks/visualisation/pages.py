@@ -23,7 +23,8 @@ from tasks.visualisation.pictures import jpeg_bytes, resized
 
 TEMPLATES = Path(__file__).parent / "templates"
 
-_CURVE_WIDTH, _CURVE_HEIGHT = 320, 56
+_CURVE_WIDTH = 320
+_CURVE_HEIGHT = 56
 _DOTS_WIDTH = 760
 _NAME_WIDTH = 90
 _ROW_HEIGHT = 24
