@@ -95,7 +95,7 @@ def test_a_stopped_worker_loses_only_its_last_chunk(tmp_path: Path, monkeypatch:
             raise SystemExit
         return segment_chunk(*arguments, **options)
 
-    for module in ("clips", "chunk_store"):
+    for module in ("clips", "workers"):
         monkeypatch.setattr(f"tasks.prediction.{module}.MAX_CHUNK_FRAMES", 7)
     video = long_clip(tmp_path / "fox.mp4")
     run(video, tmp_path / "one", None)
