@@ -220,5 +220,5 @@ def test_other_paths_pass(line: str) -> None:
 def test_the_loop_the_gate_and_the_flows_do_not_ask_for_the_kind_of_model() -> None:
     asks = re.compile(r"\b(is_student|is_causal|(First)?Student\w*|Things\w*|Gwm(Cue)?(Config)?|method\.name)\b")
     files = [*ROOT.glob("tasks/training/loop/*.py"), *ROOT.glob("tasks/promotion/*.py")]
-    files += [ROOT / "pipelines" / f"{name}.py" for name in ("train", "retrain", "request")]
+    files += [ROOT / "pipelines" / f"{name}.py" for name in ("train", "retrain", "training_steps")]
     assert not {file.name: found[0] for file in files if (found := asks.search(file.read_text()))}
