@@ -30,6 +30,7 @@ definitions:
     sources: ["{{ $GWM_FOOTAGE }}"]
     dataset: "{{ $GWM_DATASET }}"
     allow_empty: true
+    labels: null # a folder of labelled frames; each run picks up what has changed in it
 
 deployments:
   - name: ingest-footage

@@ -29,6 +29,7 @@ docs/realtime
 docs/models
 docs/training
 docs/detector
+docs/labels
 docs/retraining
 docs/evaluation
 docs/clusters

@@ -81,6 +81,7 @@ def segment(
     fps: float | None = None,
     on_progress: Callable[[float], None] | None = None,
     max_pixels: int | None = None,
+    only: str | Sequence[str] = (),
 ) -> Clip:
     """Segment and track the moving objects of one clip, with the same result as the command ``gwm segment``.
 
@@ -104,9 +105,9 @@ def segment(
         quick: Use the faster preset, which gives coarser masks.
         resting: Also segment stationary objects, such as people and animals that do not move.
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
-        formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``mot``
-            (MOTChallenge text), ``csv`` (a row per object and frame), ``cutout`` (video with alpha), ``green``
-            (green-screen video) or ``rgba`` (PNG frames with alpha).
+        formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``yolo``,
+            ``mot`` (MOTChallenge text), ``csv`` (a row per object and frame), ``cutout`` (video with alpha),
+            ``green`` (green-screen video) or ``rgba`` (PNG frames with alpha).
         objects: Ids of the objects to show in ``cutout``, ``green`` and ``rgba``. By default these show all objects.
         min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
         min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
@@ -114,6 +115,7 @@ def segment(
         on_progress: Called repeatedly with the fraction of the work that is done, from 0 to 1.
         max_pixels: Analyse a static camera at about this many pixels per frame, such as ``640 * 360``. More pixels
             find smaller objects, and take longer. None lets the pipeline or the model decide.
+        only: Keep only these kinds of objects. It needs a model that has learned kinds from labels.
 
     Returns:
         The segmented clip, with its masks, objects and files.
@@ -134,7 +136,7 @@ def segment(
     def load() -> LoadedPredictor:
         return load_networks(describe(reference, pixels, **flags))
 
-    return segment_clip(load, source, out, formats, objects, min_size, min_seconds, fps, on_progress)
+    return segment_clip(load, source, out, formats, objects, min_size, min_seconds, fps, on_progress, only)
 
 
 @entry_point()
@@ -195,6 +197,7 @@ def watch(
     record: bool = False,
     record_minutes: float | None = None,
     certificate: str | Path | None = None,
+    only: str | Sequence[str] = (),
 ) -> Generator[Event, None, None]:
     """Watch fixed cameras or scan their recordings, and yield the same events as the command ``gwm watch``.
 
@@ -220,6 +223,7 @@ def watch(
         record_minutes: Minutes of such samples per camera and day; None means 10.
         certificate: A PEM file with the TLS certificate of the camera at a URL, or of its authority. With None, one of
             the system's authorities must have issued it.
+        only: Yield only the events of these kinds of objects. It needs a model that has learned kinds from labels.
 
     Returns:
         An iterator over the events, each when it has ended.
@@ -248,6 +252,7 @@ def watch(
         model=None if model is None else check.as_path("model", model, check.MODEL),
         keep=keep,
         record=flags["record"],
+        only=check.as_kinds(only),
         **check.as_numbers(record_minutes=record_minutes),
     )
     cameras = find_cameras(

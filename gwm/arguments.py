@@ -72,6 +72,13 @@ def as_formats(formats: object) -> tuple[str, ...]:
     return names
 
 
+def as_kinds(only: object) -> tuple[str, ...]:
+    """Return one kind or several as a tuple."""
+    names = _as_tuple(only)
+    require(all(isinstance(name, str) for name in names), "only", only, "a kind such as 'car', or a list")
+    return names
+
+
 def as_object_ids(objects: object) -> tuple[int, ...]:
     """Return one object id or several as a tuple."""
     ids = _as_tuple(objects)

@@ -36,6 +36,8 @@ class ClipObject:
         share: The fraction of the frame that it covers, averaged over the frames in which it is visible.
         confidence: From 0 to 1, the confidence that it is a single object; None if there is no evidence.
         name: The name given to it in ``gwm review``, or None.
+        kind: Its class or ``"unknown"``; None unless the model has learned kinds from labels.
+        kind_confidence: From 0 to 1, the confidence in that kind, or None.
     """
 
     def __init__(self, found: FoundObject, masks: Masks) -> None:
@@ -45,6 +47,8 @@ class ClipObject:
         self.share = found.mean_share
         self.confidence = found.confidence
         self.name = found.name
+        self.kind = found.kind
+        self.kind_confidence = found.kind_confidence
         self._span = range(found.first_frame, found.last_frame + 1)
 
     def __repr__(self) -> str:

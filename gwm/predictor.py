@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -37,6 +37,8 @@ class Prediction:
             has more than 255 objects. A stream always gives ``int32``.
         boxes: By id, ``(left, top, width, height)`` in pixels of each object that is visible in this frame.
         confidence: By id, the confidence from 0 to 1 in each of these objects, where there is an estimate.
+        kinds: By id, the kind of each of these objects or ``"unknown"``, and the confidence in it from 0 to 1. Empty
+            unless the model has learned kinds from labels.
     """
 
     index: int
@@ -44,6 +46,7 @@ class Prediction:
     ids: NDArray[np.uint8] | NDArray[np.uint16] | NDArray[np.int32]
     boxes: dict[int, tuple[int, int, int, int]]
     confidence: dict[int, float]
+    kinds: dict[int, tuple[str, float]] = field(default_factory=dict)
 
 
 class Stream:
@@ -170,10 +173,11 @@ class Predictor:
         min_seconds: float | None = None,
         fps: float | None = None,
         on_progress: Callable[[float], None] | None = None,
+        only: str | Sequence[str] = (),
     ) -> Clip:
         """Segment one clip into a result folder. The arguments, the result and the errors are those of `segment`."""
         return segment_clip(
-            lambda: self._loaded, source, out, formats, objects, min_size, min_seconds, fps, on_progress
+            lambda: self._loaded, source, out, formats, objects, min_size, min_seconds, fps, on_progress, only
         )
 
     @entry_point()
@@ -184,6 +188,7 @@ class Predictor:
         fps: float | None = None,
         min_size: float | None = None,
         min_seconds: float | None = None,
+        only: str | Sequence[str] = (),
     ) -> Iterator[Prediction]:
         """Return an iterator over the predictions for frames in memory. No result folder is written.
 
@@ -195,6 +200,7 @@ class Predictor:
             fps: Their frame rate; None means 24.
             min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
             min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
+            only: Keep only these kinds of objects.
 
         Raises:
             InputError: If an argument or a frame is invalid.
@@ -205,7 +211,9 @@ class Predictor:
         from tasks.prediction.clips import memory_clip
 
         check.require(not check.is_path(frames), "frames", frames, "images in memory; pass a path to segment instead")
-        limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
+        limits = ObjectOptions(
+            **check.as_numbers(min_size=min_size, min_seconds=min_seconds), only=check.as_kinds(only)
+        )
         footage = MemoryFootage(frames, **check.as_numbers(fps=fps))
         return self._predict(memory_clip(footage.images(), footage.fps), self._loaded.with_limits(limits))
 
@@ -225,7 +233,7 @@ class Predictor:
         from tasks.prediction.live import LiveSegmenter
 
         check.require(fps is not None, "fps", fps, "the camera's frames per second")
-        loaded = self._loaded.with_limits(ObjectOptions(**check.as_numbers(min_size=min_size)))
+        loaded = self._loaded.with_limits(ObjectOptions(**check.as_numbers(min_size=min_size), only=()))
         return Stream(LiveSegmenter(loaded.predictor, check.as_numbers(fps=fps)["fps"]))
 
     def _predict(self, clip: ReadableClip, loaded: LoadedPredictor) -> Iterator[Prediction]:
@@ -243,6 +251,7 @@ class Predictor:
                 ids=found.ids,
                 boxes=boxes,
                 confidence={number: found.confidence[number] for number in boxes if number in found.confidence},
+                kinds={number: found.kinds[number] for number in boxes if number in found.kinds},
             )
         if warning := findings.warning(predictor.config.track_filter):
             logger.warning("%s", warning)
@@ -258,13 +267,14 @@ def segment_clip(
     min_seconds: Any,
     fps: Any,
     on_progress: Any,
+    only: Any,
 ) -> Clip:
     """Check the arguments of ``gwm.segment``, the cheap ones first; only then call ``load`` and segment the clip."""
     from gwm import arguments as check
     from tasks.base.options import ObjectOptions
     from tasks.storage.location import location, prove_writable
 
-    limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds))
+    limits = ObjectOptions(**check.as_numbers(min_size=min_size, min_seconds=min_seconds), only=check.as_kinds(only))
     formats = check.as_formats(formats)
     chosen = check.as_object_ids(objects)
     check.require(on_progress is None or callable(on_progress), "on_progress", on_progress, "a function or None")

@@ -36,6 +36,7 @@ _EVERYDAY = {
     "evaluate": "Score a model on an annotated benchmark",
     "segment": "Write masks and tracks of moving objects; needs no model",
     "review": "Correct masks in the browser",
+    "label": "Correct a few frames, to teach a model what you want",
     "watch": "Turn fixed cameras into events",
     "up": "Start the servers that ingest and retrain on a schedule",
     "down": "Stop them",
@@ -45,10 +46,10 @@ _EVERYDAY = {
 """The commands that ``gwm --help`` describes. It only names the others."""
 
 _COMMON_OPTIONS = {
-    "ingest": {"--dataset", "--excerpts", "--max-side", "--exclude"},
+    "ingest": {"--dataset", "--labels", "--excerpts", "--max-side", "--exclude"},
     "train": {"--dataset", "--register", "--experiment", "--set"},
-    "retrain": {"--dataset", "--register", "--experiment", "--min-new", "--force"},
-    "evaluate": {"--benchmark", "--root", "--model", "--report", "--json"},
+    "retrain": {"--dataset", "--register", "--labels", "--experiment", "--min-new", "--force"},
+    "evaluate": {"--labels", "--benchmark", "--root", "--model", "--report", "--json"},
     "segment": {"--out", "--model", "--quick", "--format", "--review"},
     "watch": {"--out", "--model", "--record", "--keep"},
 }
@@ -157,7 +158,7 @@ def _root(
         show_warnings()
 
 
-_COMMANDS = {
+_COMMANDS: dict[str, tuple[tuple[Callable[..., None], str], ...]] = {
     "Train": (
         (data.ingest, "gwm ingest ~/videos s3://bucket/raw --dataset ./dataset --excerpts"),
         (models.train, "gwm train --dataset ./dataset --register gwm"),
@@ -167,6 +168,7 @@ _COMMANDS = {
     "Use": (
         (output.segment, "gwm segment holiday.mp4"),
         (review.review, "gwm review ./segmented"),
+        (review.label, "gwm label --dataset ./dataset --model models:/gwm@champion"),
         (watch.watch, "gwm watch rtsp://gate.local/stream --out ./watch"),
     ),
     "Operate": (

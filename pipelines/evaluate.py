@@ -62,6 +62,7 @@ def evaluate_model(
     quick: bool = False,
     resting: bool = False,
     sam2: bool = False,
+    footage: list[str] | None = None,
 ) -> dict[str, Any]:
     """Score a model on annotated sequences or still images. Labels never influence the masks of the main score.
 
@@ -81,6 +82,7 @@ def evaluate_model(
         quick: Score ``gwm segment --quick``.
         resting: Score ``gwm segment --resting``.
         sam2: Score ``gwm segment --sam2``, which is not label-free. Every score records it.
+        footage: With the benchmark ``labels``: the videos and photos, unless they lie among the labels.
 
     Returns:
         The tables of scores and the ``headline``, which is the label-free mean J.
@@ -88,11 +90,13 @@ def evaluate_model(
     _require_adaptable(model, benchmark, adapt_steps)
     merging = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
     _require_applicable(benchmark, merging, network_size)
+    if footage and benchmark != "labels":
+        raise ConfigError(f"footage with {benchmark}: that benchmark has its own; leave it out")
     require_writable(json_file, report)
     scored = (find_model(model) if model else None, model or "no model", benchmark, root, sequences)
     how: dict[str, Any] = {"crf": crf, "quick": quick, "resting": resting, "sam2": sam2}
     if benchmark in OBJECT_BENCHMARKS:
-        result = score_objects(*scored, json_file, report, **how)
+        result = score_objects(*scored, json_file, report, footage or [], **how)
     else:
         how |= {"merging": merging, "network_size": network_size}
         result = score_sequences(*scored, json_file, report, **how)
@@ -213,6 +217,7 @@ def score_objects(
     sequences: list[str] | None,
     json_file: str | None,
     report: str | None,
+    footage: Sequence[str] = (),
     **flags: Any,
 ) -> dict[str, Any]:
     """Segment every sequence as ``gwm segment`` does, score each object, and write the requested files.
@@ -239,6 +244,7 @@ def score_objects(
             reference=reference,
             on_progress=lambda now: progress(*progress_position(now, time.monotonic() - began)),
             settings=None if in_driver else settings,
+            footage=footage,
         )
     return {
         "headline": found.headline,
@@ -298,7 +304,9 @@ def _category_rows(report: EvaluationReport) -> list[dict[str, Any]]:
 def _average_rows(report: EvaluationReport) -> list[dict[str, Any]]:
     rows: dict[tuple[str, str], dict[str, Any]] = {}
     for score in report.scores():
-        labels = "yes" if score.uses_annotations else "in pretraining" if score.supervised_model else "no"
+        labels = "yes" if score.uses_annotations else "no"
+        if score.supervised_model and not score.uses_annotations:
+            labels = "in training" if report.model.num_labelled_frames else "in pretraining"
         names = {"foreground": report.title(score.foreground), "labels used": labels, "protocol": score.protocol}
         rows.setdefault((score.foreground, score.protocol), names)[score.measure] = score.value
     return with_nulls(list(rows.values()))

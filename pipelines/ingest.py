@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import glob
 import logging
 import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -20,8 +22,11 @@ from pipelines.runtime.environment import load_settings
 from pipelines.runtime.lock import dataset_lock
 from pipelines.runtime.progress import Progress, log_step, publish_table
 from pipelines.runtime.retries import read_pending_sources, retried
+from tasks.annotations.folder import read_label_folder
+from tasks.annotations.ingest import LabelSummary, ingest_labels
 from tasks.base.errors import ErrorBudgetError, GwmError, InputError
 from tasks.base.options import IngestPolicy, RecipeRequest
+from tasks.base.text import plural
 from tasks.dataset.catalog import present_recipes
 from tasks.dataset.kept import kept_sentence
 from tasks.dataset.recipe import Recipe
@@ -41,6 +46,8 @@ _deferred = ContextVar[ExitStack | None]("deferred", default=None)
 
 MAX_ROWS = 500
 """A table lists at most this many videos, rejected ones first."""
+
+_MAX_WARNINGS = 20
 
 _Value = TypeVar("_Value")
 
@@ -78,6 +85,7 @@ def ingest_footage(
     policy: IngestPolicy = IngestPolicy(),  # noqa: B008
     allow_empty: bool = False,
     keep_everything: bool = False,
+    labels: str | None = None,
 ) -> dict[str, Any]:
     """Ingest the new footage in ``sources`` into ``dataset``.
 
@@ -90,6 +98,7 @@ def ingest_footage(
         policy: What to prune and retry, and how many rejections to tolerate.
         allow_empty: Do not fail if there is no footage; for schedules that watch a folder.
         keep_everything: Store all frames of long videos instead of excerpts, even if the dataset has excerpts so far.
+        labels: Folder of labelled frames, which the dataset keeps with the footage around them.
 
     Returns:
         Counts, the dataset version, the outcomes of up to ``MAX_ROWS`` videos, and the drift of the new footage from
@@ -99,11 +108,19 @@ def ingest_footage(
         ErrorBudgetError: More videos were rejected than the policy allows. Everything is recorded first.
     """
     sources = add_unseen(sources, dataset)
+    if labels:
+        policy = replace(policy, exclude=(*policy.exclude, *find_masks(labels)))
     with dataset_lock(dataset):
         chosen = choose_recipe(recipe, dataset, keep_everything)
         plan = plan_videos(sources, dataset, chosen, policy, allow_empty)
         outcome = ingest_videos(_opaque(plan), dataset, recipe.weights)
-    summary = report_ingest(_opaque(outcome), dataset)
+        has_labels = labels and outcome.version is not None
+        added = (
+            add_labels(labels, dataset, sources, policy.prune, allow_empty, wait_for=[_opaque(outcome)])
+            if has_labels
+            else None
+        )
+    summary = report_ingest(_opaque(outcome), dataset, added)
     try:
         summary["drift"] = detect_drift(dataset, summary["num_ingested"], wait_for=[summary])
     finally:
@@ -120,6 +137,25 @@ def add_unseen(sources: list[str], dataset: str) -> list[str]:
     if unseen:
         get_run_logger().info("adding the sources of runs that did not complete: %s", ", ".join(unseen))
     return [*sources, *unseen]
+
+
+@task(**retried(2, 10))
+def find_masks(labels: str) -> list[str]:
+    """Return globs of the labels' folders of masks, which are no footage. A missing folder fails before the ingest."""
+    return sorted(map(glob.escape, read_label_folder(labels).mask_folders))
+
+
+@task(**retried(5, 30))
+def add_labels(labels: str, dataset: str, sources: list[str], prune: bool, allow_empty: bool) -> LabelSummary:
+    """Store the labelled frames, and warn of each file whose labels are not used."""
+    with Progress("store labels", key="labels") as progress:
+        found = read_label_folder(labels)
+        summary = ingest_labels(found, dataset, sources, prune=prune, allow_empty=allow_empty, on_progress=progress)
+    for problem in summary.problems[:_MAX_WARNINGS]:
+        logger.warning("labels are not used: %s", problem)
+    if rows := [{"problem": each} for each in summary.problems[:MAX_ROWS]]:
+        publish_table(rows, key="unused-labels", description="Labels that are not used")
+    return summary
 
 
 @task(**retried(2, 10))
@@ -179,18 +215,25 @@ def _speed(finished: Counter[str], num_videos: int, seconds: float) -> str:
 
 
 @task(**retried(2, 10))
-def report_ingest(outcome: IngestSummary, dataset: str) -> dict[str, Any]:
+def report_ingest(outcome: IngestSummary, dataset: str, labels: LabelSummary | None = None) -> dict[str, Any]:
     """Log the summary and how much of its footage the dataset holds, attach it to the flow run, and return it."""
     summary = _plain_summary(outcome) | {"kept": kept_sentence(dataset)}
+    if labels:
+        unused = f"; {plural(len(labels.problems), 'problem')} with others, see the warnings" if labels.problems else ""
+        summary |= {
+            "version": labels.version,
+            "labels": labels.sentence + unused,
+            "label_problems": labels.problems[:MAX_ROWS],
+        }
     counts = [f"{kind} {outcome.num(kind)}" for kind in ("ingested", "rejected", "skipped")]
     counts += [f"{kind} {outcome.num(kind)}" for kind in ("renamed", "removed") if outcome.num(kind)]
     counts += [f"left out {kind} ({n})" for kind, n in outcome.ignored_files.items() if kind in SKIP_REASONS]
-    version = "is empty" if outcome.version is None else f"is at version {outcome.version}"
+    version = "is empty" if outcome.version is None else f"is at version {summary['version']}"
     publish_table(summary["videos"], key="ingest-videos", description="Outcome of each video")
     publish_table(summary["reasons"], key="ingest-reasons", description="Videos by outcome")
     log_step(f"{', '.join(counts)}; {dataset} {version}")
-    if summary["kept"]:
-        log_step(summary["kept"])
+    for sentence in filter(None, (summary["kept"], summary.get("labels"))):
+        log_step(sentence)
     return summary
 
 

@@ -24,17 +24,19 @@ from tasks.registry.model_files import read_experiment
 from tasks.registry.registry import REALTIME, absolute_reference, find_damage, resolve_model
 from tasks.registry.versions import find_version, is_no_model
 from tasks.storage.location import location
-from tasks.training.data.teachers import TEACHERS
+from tasks.training.data.teachers import TEACHERS, teacher_files
+from tasks.training.detector.annotated import training_labels
 from tasks.training.driver.continuation import (
     can_fine_tune,
     cpu_batch_size,
     hold_out,
     inherited_overrides,
+    label_overrides,
     stored_gap_overrides,
 )
 from tasks.training.driver.train import with_weight_hashes
 from tasks.training.driver.upgrade import unfinished_gpu_size, unfinished_steps
-from tasks.training.plans import plan_training
+from tasks.training.plans import learns_from_labels, plan_training
 from tasks.training.state.interrupted import Pins, interrupted_pins, recorded_pins
 from tasks.training.state.job import TrainingRun, generated_id, pin_datasets
 from tasks.training.state.run_folder import Training, config_as_started
@@ -78,6 +80,7 @@ class TrainingRequest:
         refined_model: run the refinement stages of this model's own config, in place of a preset.
         training_id: resume this training; by default, the same request resumes the same training.
         workers: replaces ``GWM_TRAIN_WORKERS``.
+        ignores_labels: train as if the datasets had none.
     """
 
     datasets: Sequence[tuple[str, int | None]]
@@ -90,6 +93,7 @@ class TrainingRequest:
     training_id: str | None = None
     register_as: str | None = None
     workers: int | None = None
+    ignores_labels: bool = False
 
     @property
     def wants_best_masks(self) -> bool:
@@ -126,7 +130,7 @@ class Choice:
 def resolve(request: TrainingRequest, settings: Settings) -> TrainingRun:
     """Make every open choice: the preset, its settings, the initial model, the dataset versions and the sample."""
     pins = pin_datasets(request.datasets)
-    choices = _candidates(request, settings)
+    choices = _candidates(request, pins, settings)
     requests = [request, replace(request, training_id=request.training_id and f"{request.training_id}-{DETECTOR}")]
     runs_on = [cache(partial(run_on_versions, *each, settings)) for each in zip(requests, choices, strict=False)]
     if any(version is None for _, version in request.datasets):
@@ -138,8 +142,13 @@ def resolve(request: TrainingRequest, settings: Settings) -> TrainingRun:
     return replace(run, rival=rivals[0]) if rivals else run
 
 
-def _candidates(request: TrainingRequest, settings: Settings) -> list[Choice]:
-    """Return the request's preset; or the head and the detector, if it names none and its overrides fit both."""
+def _candidates(request: TrainingRequest, pins: Pins, settings: Settings) -> list[Choice]:
+    """Return the request's preset; or the head and the detector, if it names none and its overrides fit both.
+
+    With labels, the default training is that of the detector alone.
+    """
+    if not request.ignores_labels and (labelled := labelled_choice(request, pins, settings)):
+        return [labelled]
     chosen = choose_preset(request, settings)
     name = chosen.preset["name"]
     is_open = request.wants_best_masks and not request.initial_model and name in (HEAD, DETECTOR)
@@ -155,9 +164,24 @@ def _candidates(request: TrainingRequest, settings: Settings) -> list[Choice]:
     return [head, replace(detector, overrides=(Override("method.learns_from_head", True), *detector.overrides))]
 
 
+def labelled_choice(request: TrainingRequest, pins: Pins, settings: Settings) -> Choice | None:
+    """Return the training of a request that learns from its datasets' labels; None if it has or wants none."""
+    if request.refined_model or not training_labels(pins):
+        return None
+    chosen = choose_preset(request, settings)
+    is_open = request.wants_best_masks and not request.initial_model and _load(DETECTOR, request.overrides)
+    if is_open and not learns_from_labels(chosen.config()):
+        shared = [str(each) for each in chosen.overrides if each.key in _SHARED]
+        chosen = choose_preset(replace(request, preset=DETECTOR, overrides=[*shared, *request.overrides]), settings)
+    overrides = label_overrides(chosen.config(*chosen.overrides), chosen.overrides, pins, ())
+    return chosen if chosen.config(*overrides).labels.fraction else None
+
+
 def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings, pins: Pins) -> TrainingRun:
     """Return the run of a request on these dataset versions. One that was started under its id keeps its settings."""
     overrides = choice.overrides
+    if not request.refined_model:
+        overrides = _with_labels(request, choice, pins, settings)
     name = request.training_id
     if retraining := request.retraining:
         snapshot = open_dataset(pins[0].uri, pins[0].version)
@@ -186,6 +210,16 @@ def run_on_versions(request: TrainingRequest, choice: Choice, settings: Settings
         is_retraining=request.retraining is not None,
         wants_best_masks=request.wants_best_masks,
     )
+
+
+def _with_labels(request: TrainingRequest, choice: Choice, pins: Pins, settings: Settings) -> tuple[Override, ...]:
+    """Return the overrides of a choice, and those that record what the model learns from labels."""
+    config = choice.config(*choice.overrides)
+    teacher = None if config.teacher.preset in TEACHERS or not learns_from_labels(config) else config.teacher.preset
+    earlier = [experiment_of(choice.initial_model, settings)] if choice.initial_model else []
+    earlier += [teacher_files(teacher, settings).experiment] if teacher else []
+    added = label_overrides(config, choice.overrides, () if request.ignores_labels else pins, earlier)
+    return (*choice.overrides, *added) if choice.config(*choice.overrides, *added) != config else choice.overrides
 
 
 def _fitted_to_footage(

@@ -3,6 +3,9 @@
 The amount of new footage is computed from the dataset and the promotion decisions in MLflow, not from this run's
 ingest. If a run is killed after its ingest, the next one therefore trains on that footage, and no challenger is judged
 twice. Retrainings of one model take turns, so the later one trains only if footage is still new by then.
+
+Labels are a second reason to retrain. Until a model that has learned from them is the champion, the label-free training
+goes on as without them, so they cannot leave a user with a worse model.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from pipelines.resolve import (
     TrainingRequest,
     camera_overrides,
     experiment_of,
+    labelled_choice,
     suits_realtime,
     training_id_prefix,
 )
@@ -39,6 +43,7 @@ from tasks.ingest.recipes import is_camera_sample
 from tasks.promotion.ledger import delete_rejected_versions, last_judged_version, new_share, read_decisions
 from tasks.registry.registry import REALTIME
 from tasks.registry.versions import camera_model_name
+from tasks.training.state.job import pin_datasets
 from tasks.training.state.run_folder import TakenOverError, discard_idle_trainings, discard_training, one_at_a_time
 
 ABANDONED_AFTER = timedelta(days=1)
@@ -64,10 +69,11 @@ def retrain_on_new_footage(
     exclude: list[str] | None = None,
     keep_everything: bool = False,
     workers: Natural | None = None,
+    labels: str | None = None,
 ) -> dict[str, Any]:
     """Train a challenger if the dataset has enough new footage, and make it the champion if it is better.
 
-    Both models are compared without labels on held-out footage, or on a labelled benchmark if one is given.
+    Both models are compared on held-out footage: by the dataset's labels, by a benchmark, or else without labels.
 
     Args:
         sources: Videos, folders, globs or URIs to ingest first.
@@ -86,6 +92,7 @@ def retrain_on_new_footage(
         exclude: Globs of the files and folders in ``sources`` to skip.
         keep_everything: Store all frames of long videos instead of excerpts, even if the dataset has excerpts so far.
         workers: Number of training workers, each with a GPU if there are any; by default ``GWM_TRAIN_WORKERS``.
+        labels: Folder of labelled frames to ingest. The dataset's labels teach the model, and decide its promotion.
 
     Returns:
         The outcome and its reason.
@@ -96,7 +103,7 @@ def retrain_on_new_footage(
     request = TrainingRequest(datasets=[(dataset, None)], preset=preset, overrides=overrides or (), workers=workers)
     with growth_deferred(), ExitStack() as turn:
         # A subflow would block at its end while the Prefect server is down.
-        ingested = ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything)
+        ingested = ingest_footage.fn(sources, dataset, recipe, policy, allow_empty, keep_everything, labels)
         has_waited = turn.enter_context(one_at_a_time(f"models:/{model}", f"retraining of {model}", load_settings()))
         retrain = partial(_retrain, ingested=ingested, min_new_percent=min_new_percent, anew=anew, force=force)
         version = ingested["version"]
@@ -108,6 +115,8 @@ def retrain_on_new_footage(
             result |= _serve_cameras(model, request, version, retrain)
         if ingested["kept"]:
             result["footage"] = ingested["kept"]
+        if ingested.get("labels"):
+            result["labels"] = ingested["labels"]
         return publish_retraining(result)
 
 
@@ -126,7 +135,38 @@ def _serve_cameras(
     return facts
 
 
-def _retrain(
+def _retrain(name: str, request: TrainingRequest, *, ingested: dict[str, Any], **options: Any) -> dict[str, Any]:
+    """Train the challengers of one model name that are due: a label-free one, and one that learns from labels."""
+    ((dataset, _),) = request.datasets
+    version = ingested["version"]
+
+    def challenge(request: TrainingRequest, *, with_labels: bool = False) -> dict[str, Any]:
+        return _challenge(name, request, ingested=ingested, with_labels=with_labels, **options)
+
+    if version is None or not open_dataset(dataset, version).labels:
+        return challenge(request)
+    is_labelled, has_learned = plan_labels(name, request, version, wait_for=[ingested])
+    results = [] if is_labelled and has_learned else [challenge(replace(request, ignores_labels=True))]
+    results += [challenge(request, with_labels=True)] if is_labelled else []
+    *earlier, result = [each for each in results if each["outcome"] != "nothing new"] or results[-1:]
+    for each in earlier:
+        result["label-free model"] = f"{each['challenger']}: {each['outcome']}, {each['reason']}"
+    if record := steps.name_objects(name, dataset, version, wait_for=[result]):
+        result["kinds"] = f"{record.challenger} is the champion: {record.reason}"
+    return result
+
+
+@task(**retried(2, 10))
+def plan_labels(name: str, request: TrainingRequest, version: int) -> tuple[bool, bool]:
+    """Return whether the request learns from the dataset's labels, and whether the champion has learned from any."""
+    settings = load_settings()
+    champion = steps.find_champion.fn(name)
+    pins = pin_datasets([(request.datasets[0][0], version)])
+    choice = labelled_choice(replace(request, retraining=Retraining(name=name, champion=champion)), pins, settings)
+    return choice is not None, bool(champion and experiment_of(champion, settings).labels.num_frames)
+
+
+def _challenge(
     name: str,
     request: TrainingRequest,
     *,
@@ -136,12 +176,13 @@ def _retrain(
     force: bool,
     benchmark: str | None = None,
     root: str | None = None,
+    with_labels: bool = False,
 ) -> dict[str, Any]:
     """Train and judge a challenger for one model name, if one is due."""
     ((dataset, _),) = request.datasets
     version = ingested["version"]
     champion = steps.find_champion(name)
-    is_due, cause = should_retrain(name, dataset, version, min_new_percent, wait_for=[ingested])
+    is_due, cause = should_retrain(name, dataset, version, min_new_percent, with_labels, wait_for=[ingested])
     lost = steps.find_lost_champion(name) if champion is None and version is not None else None
     if lost:
         is_due = True
@@ -151,7 +192,8 @@ def _retrain(
         return skipped
     retraining = Retraining(name=name, champion=champion, lost_champion=lost, anew=anew)
     datasets = [(dataset, version if force else None)]
-    training_id = flow_run.id if force else None  # trains again even if the same training has finished
+    # With an id of its own, it trains again even if the same training has finished.
+    training_id = f"{flow_run.id}{'-labels' * with_labels}" if force else None
     request = replace(request, datasets=datasets, retraining=retraining, register_as=name, training_id=training_id)
 
     run = steps.resolve_request(request, wait_for=[cause])
@@ -195,8 +237,10 @@ def needs_camera_model(champion: str | None, dataset: str, version: int, overrid
 
 
 @task(**retried(2, 10))
-def should_retrain(model: str, dataset: str, version: int | None, min_new_percent: float) -> tuple[bool, str]:
-    """Return whether the new footage justifies retraining, and why.
+def should_retrain(
+    model: str, dataset: str, version: int | None, min_new_percent: float, with_labels: bool = False
+) -> tuple[bool, str]:
+    """Return whether the new footage justifies retraining, or ``with_labels`` the new labels, and why.
 
     Less than ``min_new_percent`` suffices if it has drifted from the champion's training data. Drift is tested here
     again, because another run may have ingested the footage, and its event may have been lost.
@@ -204,7 +248,11 @@ def should_retrain(model: str, dataset: str, version: int | None, min_new_percen
     if version is None:
         return False, "there is no footage yet"
     now = open_dataset(dataset, version)
-    new = 100 * new_share(now, last_judged_version(read_decisions(model, load_settings()), now))
+    decisions = [each for each in read_decisions(model, load_settings()) if each.used_labels or not with_labels]
+    judged = last_judged_version(decisions, now)
+    if with_labels and (judged is None or open_dataset(dataset, judged).labels_content != now.labels_content):
+        return True, "the labels are new"
+    new = 100 * new_share(now, judged)
     if not 0 < new < min_new_percent:
         return new > 0, f"{new:.1f} % of the frames are new"
     report = compare_footage(dataset)

@@ -45,6 +45,7 @@ def segment_footage(
     sam2: bool = False,
     max_pixels: Natural | None = None,
     frame_rate: Annotated[float, Field(ge=0.01, le=1000)] | None = None,
+    only: list[str] | None = None,
 ) -> dict[str, Any]:
     """Segment videos, folders of frames, globs and images.
 
@@ -66,6 +67,7 @@ def segment_footage(
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
         max_pixels: Analyse a static camera at about this many pixels per frame, such as 230400 for 640 x 360.
         frame_rate: True frames per second; replaces the times in the files.
+        only: Keep only these kinds of objects; needs a model that knows kinds.
 
     Returns:
         A row for each clip and each rejected input, and the URI of the overview page.
@@ -85,7 +87,7 @@ def segment_footage(
         crf=crf,
         max_pixels=max_pixels,
     )
-    limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds)
+    limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds, only=tuple(only or ()))
     decode = DecodeOptions(assumed_frame_rate=frame_rate)
     options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
     result = segment_clips(inputs, _with_estimator(replace(spec, limits=limits), estimator, weights), out, options)

@@ -21,12 +21,13 @@ from pipelines.runtime.progress import Progress, log_step
 from pipelines.runtime.retries import retried
 from tasks.base.errors import StorageError
 from tasks.base.text import plural
+from tasks.dataset.catalog import open_dataset
 from tasks.experiment.presets import Override
 from tasks.labelling import describe_sample, label_datasets, label_with_head
-from tasks.promotion.champion import ModelChoice, choose_model, offer_to_cameras, review_after_upgrade
+from tasks.promotion.champion import ModelChoice, add_kinds, choose_model, offer_to_cameras, review_after_upgrade
 from tasks.promotion.evidence import BenchmarkScores, Evidence
 from tasks.promotion.ledger import apply_gate
-from tasks.promotion.record import DecisionRecord
+from tasks.promotion.record import DecisionKind, DecisionRecord
 from tasks.promotion.verdict import Verdict, judge_training
 from tasks.registry.registry import find_damage
 from tasks.registry.runs import open_run
@@ -165,7 +166,7 @@ def benchmark_j(reference: str, benchmark: str, root: str) -> dict[str, float]:
 def compare_with_baseline(
     run: TrainingRun, model: TrainingResult, scored: TrainingOutcome | None = None
 ) -> TrainingOutcome:
-    """Compare the model with what the user would otherwise run, without labels, and write its page.
+    """Compare the model with what the user would otherwise run, and write its page.
 
     The champion is read only now, because a user may have promoted another version during the training.
     """
@@ -203,9 +204,9 @@ def apply_decision(
         champion = find_champion.fn(find_version(challenger, settings).name)  # the comparison may have taken long
         if champion and not is_no_model(settings, find_version(champion, settings)):
             return None
-    record = apply_gate(
-        challenger, champion, evidence, run.datasets[0], "gate" if run.is_retraining else "first model", settings
-    )
+    kind: DecisionKind = "gate" if run.is_retraining else "first model"
+    used_labels = bool(run.stages[0].labels.fraction)
+    record = apply_gate(challenger, champion, evidence, run.datasets[0], kind, settings, used_labels=used_labels)
     emit_decision(record)
     return record
 
@@ -238,6 +239,17 @@ def review_champion(model: str, dataset: str, version: int) -> str | None:
     sentence = f"{champion} {'is replaced by the default pipeline' if record.promoted else 'stays'}: {record.reason}"
     (get_run_logger().warning if record.promoted else log_step)(sentence)
     return sentence
+
+
+@task(**retried(2, 10))
+def name_objects(model: str, dataset: str, version: int) -> DecisionRecord | None:
+    """Give the champion the kinds of the dataset's labels, if it lacks them."""
+    if (champion := find_champion.fn(model)) is None:
+        return None
+    if record := add_kinds(model, champion, open_dataset(dataset, version), load_settings()):
+        emit_decision(record)
+        log_step(f"{record.challenger} is the champion: {record.reason}")
+    return record
 
 
 def train_preset(preset: str, overrides: Sequence[str | Override], dataset: str, version: int) -> TrainingResult:

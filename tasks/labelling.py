@@ -87,7 +87,7 @@ def teacher_spec(name: str, settings: Settings) -> PredictorSpec:
     if name in TEACHERS:
         return PredictorSpec(preset=teacher_preset(name))
     files = teacher_files(name, settings)
-    return PredictorSpec(preset=preset_of_method(files.experiment.method), files=files)
+    return PredictorSpec(preset=preset_of_method(files.experiment.method), files=files, names_kinds=False)
 
 
 def teacher_preset(name: str) -> PredictorConfig:
@@ -337,7 +337,7 @@ def label_with_head(
         with suppress(StorageError):  # another training was faster
             earlier = (each for each in root.list_folders() if each.name.startswith(HEAD_PREFIX) and each.name != key)
             evict((file for folder in earlier for file in folder.list()), num_kept=0)
-    spec = PredictorSpec(preset=preset_of_method(files.experiment.method), files=files)
+    spec = PredictorSpec(preset=preset_of_method(files.experiment.method), files=files, names_kinds=False)
     label_windows(windows, spec, key, windows_to_measure(plan, datasets), settings, on_progress)
     return key
 

@@ -20,16 +20,17 @@ LAYERS = ("model", "tasks", "pipelines", "gwm")
 
 PACKAGES = (
     *("base", "storage", "compute", "decoding", "visualisation", "footage", "synthetic", "dataset", "weights"),
-    *("experiment", "registry", "ingest", "training", "prediction", "segmentation", "review", "watch", "evaluation"),
-    *("inspection", "promotion", "labelling"),
+    *("experiment", "registry", "ingest", "training", "prediction", "segmentation", "review", "annotations"),
+    *("watch", "evaluation", "inspection", "promotion", "labelling"),
     *("served_model", "gwm_model_loader"),  # files that registered models name
 )
 """The contents of tasks/: each may import those before it."""
 
 SUBPACKAGES = {
     "training": ("data", "detector", "plans", "state", "loop", "driver", "adaptation"),
-    "segmentation": ("upgrade", "objects", "provenance", "results", "runs", "dataset"),
+    "segmentation": ("upgrade", "objects", "outlines", "provenance", "results", "runs", "dataset"),
     "review": ("corrections", "predicted", "clip", "segmenter", "click", "local_edits", "propagation", "session"),
+    "annotations": ("listed", "mot", "formats", "folder", "matching", "ingest", "pictures"),
 }
 """The contents of the large packages, likewise."""
 

@@ -55,9 +55,9 @@ class TrainingViews(nn.Module):
         """Replace the oldest views. The last channels of ``tokens`` are those of the deepest block."""
         self.descriptors.copy_(torch.cat([self._describe(tokens), self.descriptors.float()])[:_NUM_VIEWS])
 
-    def resemble(self, tokens: Float[Tensor, "b rows columns _c"]) -> bool:
+    def resemble(self, tokens: Float[Tensor, "b rows columns _c"], min_similarity: float = _MIN_SIMILARITY) -> bool:
         """Return whether any of some images is similar to a view, by the cosine of their mean tokens."""
-        return bool((self._describe(tokens) @ self.descriptors.float().T).max() > _MIN_SIMILARITY)
+        return bool((self._describe(tokens) @ self.descriptors.float().T).max() > min_similarity)
 
     def _describe(self, tokens: Float[Tensor, "b rows columns _c"]) -> Float[Tensor, "b c"]:
         return F.normalize(tokens[..., -self.descriptors.shape[1] :].float().mean((1, 2)), dim=1)

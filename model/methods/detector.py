@@ -110,17 +110,20 @@ def _levels(pixels: Float[Tensor, "*shape"]) -> Float[Tensor, "*shape"]:
 class KnownScenery(nn.Module):
     """Quantiles of colour and texture of training frames. They recognise a camera, but not the rest of its field."""
 
-    optional_state: ClassVar[tuple[str, ...]] = ("statistics", "holds_on_new_cameras")
+    optional_state: ClassVar[tuple[str, ...]] = ("statistics", "holds_on_new_cameras", "holds_on_same_setup")
 
     statistics: Float[Tensor, "n c"]
     """Unused rows are zero."""
     holds_on_new_cameras: Bool[Tensor, ""]
     """Whether the detector was shown to be no worse than its teacher on held-out recordings of other scenery."""
+    holds_on_same_setup: Bool[Tensor, ""]
+    """Whether it has learned from labels, and so is also used where DINOv2 sees the same set-up in other colours."""
 
     def __init__(self) -> None:
         super().__init__()
         self.register_buffer("statistics", torch.zeros(NUM_SCENES, _NUM_VALUES))
         self.register_buffer("holds_on_new_cameras", torch.tensor(False))
+        self.register_buffer("holds_on_same_setup", torch.tensor(False))
 
     def remember(self, images: Sequence[Image]) -> None:
         """Store up to ``NUM_SCENES`` frames."""

@@ -43,6 +43,12 @@ class FrozenVit(nn.Module):
 
     def forward(self, images: Float[Tensor, "b 3 H W"], blocks: Sequence[int]) -> Float[Tensor, "b h w c"]:
         """Return the concatenated, normalised patch tokens of ``blocks``, which count from 1 and ascend."""
+        return self.all_tokens(images, blocks)[1]
+
+    def all_tokens(
+        self, images: Float[Tensor, "b 3 H W"], blocks: Sequence[int]
+    ) -> tuple[Float[Tensor, "b d"], Float[Tensor, "b h w c"]]:
+        """Return the class token of the last of ``blocks``, and the result of ``forward``."""
         patches = self.patch_embed["proj"](images)
         num_cells = self._side**2
         grid = [int(side) for side in patches.shape[2:]]
@@ -56,7 +62,7 @@ class FrozenVit(nn.Module):
             tokens = block(tokens)
             if number in blocks:
                 found.append(self.norm(tokens[:, self._num_prefix :]))
-        return torch.cat(found, 2).unflatten(1, grid)
+        return self.norm(tokens[:, 0]), torch.cat(found, 2).unflatten(1, grid)
 
 
 class _Linear(nn.Linear):
@@ -135,6 +141,15 @@ class PatchFeatures(nn.Module):
     ) -> Float[Tensor, "b h w c"]:
         """Like ``forward``, but concatenate the normalised tokens of ``blocks``, counted from 1, with channels last."""
         return self.vit(self._input(images, grid), blocks)
+
+    @torch.no_grad()
+    def embed(self, crops: Num[Tensor, "b 3 H W"]) -> Float[Tensor, "b d"]:
+        """Describe the object in the middle of each crop by the class token and by the mean of the central patches."""
+        images = self._normalise(crops.to(self.vit.cls_token.device).float())
+        whole, patches = self.vit.all_tokens(images, [len(self.vit.blocks)])
+        margin = patches.shape[1] // 4
+        middle = patches[:, margin:-margin, margin:-margin].mean((1, 2))
+        return torch.cat([F.normalize(whole, dim=1), F.normalize(middle, dim=1)], 1)
 
     def _input(self, images: Num[Tensor, "b 3 H W"], grid: tuple[int, int]) -> Float[Tensor, "b 3 h w"]:
         size = (grid[0] * self.patch_size, grid[1] * self.patch_size)

@@ -25,6 +25,7 @@ from model.types import Segmentation
 from model.video.cache import MeasurementCache
 from model.video.camera import CameraMotion
 from model.video.flow import ChunkFlow, FlowConfig, FrameBatch
+from model.video.kinds import Kind, KindClassifier
 from model.video.refinement import Refinement
 from model.video.spool import ProbabilitySpool, unpacked_cells
 from model.video.tracking.identities import ChunkTracks
@@ -88,6 +89,8 @@ class Networks:
     """On ``device``; only a preset with ``Sam2Tracking`` needs it."""
     roles: SegmentRoles | None = None
     """Which segments of ``segmenter`` were usually the foreground during training, if that is known."""
+    kinds: KindClassifier | None = None
+    """Gives each track a kind, if the model has learned any."""
     references: Sequence[Reference] = ()
     """The memory of the shot: ``ChunkResult.references`` of its previous chunk. ``VideoPredictor`` sets it."""
     cache: MeasurementCache | None = None
@@ -191,6 +194,8 @@ class ChunkResult:
     evidence: ClipEvidence = field(default_factory=lambda: ClipEvidence(2))
     """The statistics from which ``grouping`` was selected; empty if the network defines its foreground."""
     tracks: ChunkTracks
+    kinds: Mapping[int, Kind] = field(default_factory=dict)
+    """By the ids of ``tracks``."""
     sharp_frames: Container[int] = ()
     """The frames whose masks already follow the image's edges, so that the refinement skips them."""
     has_static_camera: bool = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar, NamedTuple
@@ -26,6 +26,7 @@ from model.video.batching import batch_size, batches, in_parallel, on_device, us
 from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
 from model.video.familiarity import UNTESTED, why_unsuited
 from model.video.footage import Footage
+from model.video.kinds import Kind
 from model.video.objects import (
     DetectorOutput,
     as_detections,
@@ -210,6 +211,7 @@ class Detection(Pipeline):
         return ChunkResult(
             segments=masks,
             tracks=ChunkTracks(ids=ids, confidence=confidence, embeddings={}, is_exact=True, zoom=_NO_SPECKS),
+            kinds=_single_kind(networks, confidence),
             sharp_frames=range(len(footage)) if self.fallback and self.fallback.refinement == self.refinement else (),
             has_static_camera=footage.camera.is_static,
             is_stills=len(footage) <= MAX_BURST_FRAMES,
@@ -231,6 +233,14 @@ class Detection(Pipeline):
         if reason == UNTESTED:
             return replace(result, warning="; ".join(filter(None, (result.warning, reason))))
         return replace(result, flagged_frames={**result.flagged_frames, reason: len(result.segments)})
+
+
+def _single_kind(networks: Networks, scores: Mapping[int, float]) -> dict[int, Kind]:
+    """Return the kinds of a detector that has learned to find a single one, which saves their embeddings."""
+    known = networks.kinds and networks.kinds.prototypes
+    if not (known and known.is_detected and known.names_all and len(known.names) == 1):
+        return {}
+    return {number: Kind(known.names[0], round(score, 3)) for number, score in scores.items()}
 
 
 def detector_of(networks: Networks) -> Detector:

@@ -22,6 +22,9 @@ from model.video.cache import segment_at, segment_image
 from model.video.chunk import Networks
 from model.video.masks import as_tensor
 
+SAME_SETUP = 0.93
+"""The least similarity of two views from one set-up, such as a microscope. Other places of a field stay below it."""
+
 UNFAMILIAR = (
     "the footage resembles none that the model was trained on, so the default pipeline segmented it: "
     "add such footage to the model with gwm retrain"
@@ -53,12 +56,16 @@ def why_unsuited(images: Sequence[Image], detector: Detector, networks: Networks
     """Return why a detector must not segment these frames of a scene; None if it may. Its cameras need no DINOv2."""
     if any(map(detector.scenery.shows, images)):
         return None
-    if not detector.scenery.holds_on_new_cameras or detector.views.is_empty:
+    scenery = detector.scenery
+    if not (scenery.holds_on_new_cameras or scenery.holds_on_same_setup) or detector.views.is_empty:
         return NEW_CAMERA
     default = networks.default()
     if (head := default.head() if default else None) is None:
         return UNTESTED
-    return None if any(detector.views.resemble(view_of(image, head)) for image in images) else UNFAMILIAR
+    views = (view_of(image, head) for image in images)
+    if scenery.holds_on_new_cameras:
+        return None if any(map(detector.views.resemble, views)) else UNFAMILIAR
+    return None if any(detector.views.resemble(view, SAME_SETUP) for view in views) else NEW_CAMERA
 
 
 def view_of(image: Image, head: Method) -> Float[Tensor, "1 rows columns c"]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from itertools import chain, groupby
 
@@ -23,6 +23,7 @@ from model.methods.base import Segmenter
 from model.video.batching import in_parallel
 from model.video.cache import MeasurementCache
 from model.video.chunk import ChunkResult, Networks, Observer, OnBatch, OnProgress, Reference, SegmentChunk
+from model.video.kinds import UNKNOWN, Kind, KindSampler
 from model.video.presets import PredictorConfig
 from model.video.realtime import StreamIdentities, StreamTracks
 from model.video.refinement import refine_all
@@ -72,6 +73,8 @@ class FramePrediction:
     """[H, W]: 0 for the background, else the id of the pixel's object. uint8, or uint16 once a clip exceeds 255."""
     confidence: Mapping[int, float]
     """Confidence in 0..1 of each object of the chunk."""
+    kinds: Mapping[int, Kind] = field(default_factory=dict)
+    """The kind of each object of the chunk; empty if the model knows none."""
     segments: Float[Tensor, "k h w"]
     """Probabilities of the k segments before refinement; ``chunk.grouping`` names the foreground among them."""
     chunk: ChunkResult
@@ -100,6 +103,7 @@ class _CoarseFrame:
     ids: Ids
     """Those of the latest frame that has any."""
     confidence: Mapping[int, float]
+    kinds: Mapping[int, Kind]
     removed: RemovedTracks
 
 
@@ -112,9 +116,11 @@ class VideoPredictor:
     Args:
         config: the pipeline and its settings, usually one of ``model.video.presets``.
         networks: the trained networks that the pipeline uses.
+        only: the kinds of the objects to keep; empty keeps all.
     """
 
-    def __init__(self, config: PredictorConfig, networks: Networks) -> None:
+    def __init__(self, config: PredictorConfig, networks: Networks, only: Collection[str] = ()) -> None:
+        self.only = only
         self.config = config
         self.networks = networks
         if isinstance(networks.segmenter, torch.nn.Module):
@@ -122,11 +128,11 @@ class VideoPredictor:
 
     def with_segmenter(self, segmenter: Segmenter) -> VideoPredictor:
         """Return the same predictor with another ``Networks.segmenter``, such as one adapted to a clip."""
-        return VideoPredictor(self.config, replace(self.networks, segmenter=segmenter))
+        return VideoPredictor(self.config, replace(self.networks, segmenter=segmenter), self.only)
 
     def with_cache(self, cache: MeasurementCache | None) -> VideoPredictor:
         """Return the same predictor, which shares its measurements with all others that use this cache."""
-        return VideoPredictor(self.config, replace(self.networks, cache=cache))
+        return VideoPredictor(self.config, replace(self.networks, cache=cache), self.only)
 
     def predict(self, frames: Sequence[Image], frame_rate: float = FRAME_RATE) -> Iterator[FramePrediction]:
         """Yield the prediction for each RGB frame, uint8 [H, W, 3], of one shot. An image is a shot of one frame."""
@@ -174,8 +180,12 @@ class VideoPredictor:
         whole = Observer(on_batch=on_batch, on_frames=on_frames, on_progress=on_progress)
         observer = replace(whole, on_progress=whole.between(0.0, 0.5)) if sam2 else whole
         networks = self.networks if memory is None else replace(self.networks, references=memory)
-        result = (shot or config.pipeline.segment)(images(), frame_rate, networks, observer)
-        return sam2.track(result, stored, frame_rate, self.networks, whole.between(0.5, 1.0)) if sam2 else result
+        sampler = networks.kinds and KindSampler(networks.kinds)
+        read = sampler.keeping(images()) if sampler else images()
+        result = (shot or config.pipeline.segment)(read, frame_rate, networks, observer)
+        if sam2:
+            result = sam2.track(replace(result, kinds={}), stored, frame_rate, self.networks, whole.between(0.5, 1.0))
+        return replace(result, kinds=sampler.classify(result.tracks.ids)) if sampler and not result.kinds else result
 
     def render(
         self,
@@ -201,6 +211,17 @@ class VideoPredictor:
         pairs = _with_images(self._coarse_frames(chunks, frame_rate), frames, duplicates)
         if only is not None:
             pairs = (pair for index, pair in enumerate(pairs) if index in only)
+        predictions = self._at_full_size(pairs)
+        return map(self._of_wanted_kinds, predictions) if self.only else predictions
+
+    def _of_wanted_kinds(self, found: FramePrediction) -> FramePrediction:
+        """Remove the other objects last, so that the masks and ids of these stay the same."""
+        wanted = [number for number, kind in found.kinds.items() if kind.name in self.only]
+        is_removed = found.mask & ~np.isin(found.ids, wanted)
+        probability = found.soft_mask * torch.from_numpy(~is_removed)
+        return replace(found, probability=probability, mask=found.mask & ~is_removed, ids=found.ids * ~is_removed)
+
+    def _at_full_size(self, pairs: Iterable[tuple[_CoarseFrame, Image]]) -> Iterator[FramePrediction]:
         if self.config.refinement is None:
             return map(_upsampled, pairs)
         runs = groupby(pairs, lambda pair: pair[0].is_sharp)
@@ -233,8 +254,13 @@ class VideoPredictor:
     def _coarse_frames(self, chunks: Iterable[ChunkResult], frame_rate: float) -> Iterator[_CoarseFrame]:
         identities = StreamIdentities(self.config.track_filter, frame_rate)
         latest_ids: Ids = np.ones((1, 1), np.uint8)  # foreground without a track joins the nearest earlier object
+        named = dict[int, Kind]()  # an object keeps its kind in later chunks
         for chunk in chunks:
             confidence = identities.add_chunk(chunk.tracks, is_stills=chunk.is_stills)
+            found = {identities.clip_id(local): kind for local, kind in chunk.kinds.items()}
+            named = {number: kind for number, kind in found.items() if number and kind.name != UNKNOWN} | named
+            numbers = {*confidence, *found} - {0} if self.networks.kinds else ()
+            kinds = {number: named.get(number) or found.get(number, Kind(UNKNOWN, 0.0)) for number in numbers}
             for index, segments in enumerate(chunk.segments):
                 foreground = chunk.segments.group(index, chunk.grouping.segments)
                 if chunk.tracks.is_exact:
@@ -253,6 +279,7 @@ class VideoPredictor:
                     own_ids=ids,
                     ids=latest_ids,
                     confidence=confidence,
+                    kinds=kinds,
                     removed=identities.removed,
                 )
 
@@ -277,6 +304,7 @@ def _prediction(
         mask=painted[0],
         ids=painted[1],
         confidence=coarse.confidence,
+        kinds=coarse.kinds,
         segments=coarse.segments,
         chunk=coarse.chunk,
         removed=coarse.removed,

@@ -15,9 +15,8 @@ from pipelines.commands.models import (
     ModelReference,
     Overrides,
     Sequences,
-    split,
 )
-from pipelines.commands.options import JsonFile
+from pipelines.commands.options import JsonFile, split
 from pipelines.commands.tables import print_table
 from tasks.base.text import plural
 

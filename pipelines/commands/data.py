@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.options import JsonFile, OptionalModel, Quick, Resting, Sam2, with_options
+from pipelines.commands.options import JsonFile, Labels, OptionalModel, Quick, Resting, Sam2, with_options
 from pipelines.commands.tables import print_ignored_files, print_json, print_table, readable_bytes
 from tasks.base.errors import DatasetError, ErrorBudgetError, parse_reasons
 from tasks.base.options import IngestPolicy, RecipeRequest
@@ -69,7 +69,9 @@ def plan(
 
 
 @with_options(recipe=RecipeRequest, policy=IngestPolicy)
-def ingest(sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy: IngestPolicy) -> None:
+def ingest(
+    sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy: IngestPolicy, labels: Labels = None
+) -> None:
     """Add footage to a dataset: decode it, compute optical flow, and commit both as a new version.
 
     Videos that are already in the dataset are skipped, so the command is safe to repeat; `gwm plan` is its dry run.
@@ -78,7 +80,7 @@ def ingest(sources: Sources, dataset: DatasetUri, recipe: RecipeRequest, policy:
     from pipelines.ingest import ingest_footage
 
     try:
-        summary = ingest_footage(sources=sources, dataset=dataset, recipe=recipe, policy=policy)
+        summary = ingest_footage(sources=sources, dataset=dataset, recipe=recipe, policy=policy, labels=labels)
     except ErrorBudgetError as error:
         _print_summary(error.summary, dataset)
         raise
@@ -94,6 +96,8 @@ def _print_summary(summary: Any, dataset: str) -> None:
     typer.echo(f"{', '.join(counts + changes)}: {dataset} is at version {summary['version']}")
     if summary.get("kept"):
         typer.echo(summary["kept"])
+    if summary.get("labels"):
+        typer.echo(summary["labels"])
     if summary.get("drift") and summary["drift"]["has_drifted"]:
         typer.echo(f"data drift: {summary['drift']['sentence']}; see {summary['drift']['page']}")
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from pipelines.commands.data import DatasetUri, Sources
-from pipelines.commands.options import JsonFile, OptionalModel
+from pipelines.commands.options import JsonFile, Labels, OptionalModel, split
 from pipelines.commands.tables import print_facts, print_json, print_table
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def train(
     benchmark: Annotated[str | None, typer.Option(help="Benchmark to score the final model on, e.g. reviewed.")] = None,
     root: Annotated[str | None, typer.Option(help="Folder of the benchmark.")] = None,
 ) -> None:
-    """Train a model on one or more datasets, without labels.
+    """Train a model on one or more datasets. It needs no labels, and uses those that a dataset has.
 
     If training is interrupted, the same command resumes it. For datasets with different frame gaps, such as FBMS59 and
     DAVIS2016, add --set data.gaps_from=recipe.
@@ -109,14 +110,18 @@ def refine(
 
 def evaluate(
     benchmark: Annotated[
-        str,
+        str | None,
         typer.Option(
             help="Foreground in videos: davis16, segtrackv2, fbms59, cdnet, rendered, reviewed. Foreground in images: "
             "cub, duts, ecssd, dut-omron. Individual objects in videos: davis17, ytvis, mot.",
             show_default=False,
         ),
-    ],
-    root: Annotated[str, typer.Option(help="Folder of the benchmark.", show_default=False)],
+    ] = None,
+    root: Annotated[str | None, typer.Option(help="Folder of the benchmark.")] = None,
+    labels: Labels = None,
+    footage: Annotated[
+        list[str] | None, typer.Option(help="With --labels: the videos, unless they lie among the labels; repeatable.")
+    ] = None,
     model: OptionalModel = None,
     sequences: Sequences = None,
     json_file: JsonFile = None,
@@ -135,11 +140,16 @@ def evaluate(
     resting: Annotated[bool, typer.Option("--resting", help="Score gwm segment --resting.")] = False,
     sam2: Annotated[bool, typer.Option("--sam2", help="Score gwm segment --sam2, which is not label-free.")] = False,
 ) -> None:
-    """Score the default pipeline or a trained model on an annotated benchmark.
+    """Score the default pipeline or a trained model on an annotated benchmark, or on your own labelled frames.
 
     For the headline score, the foreground is selected without labels. The score with ground-truth selection, which the
     papers report, is printed next to it.
     """
+    if labels and not (benchmark or root):
+        benchmark, root = "labels", labels
+    elif labels or not (benchmark and root):
+        raise typer.BadParameter("expected either --labels, or both --benchmark and --root")
+
     from pipelines.evaluate import evaluate_model
 
     result = evaluate_model(
@@ -158,6 +168,7 @@ def evaluate(
         quick=quick,
         resting=resting,
         sam2=sam2,
+        footage=footage,
     )
     print_table(result["sequences"], title=f"{benchmark}, {result['coverage']}")
     print_table(result["averages"], title="averages")
@@ -171,6 +182,7 @@ def retrain(
     sources: Sources,
     dataset: DatasetUri,
     model: Annotated[str, typer.Option("--register", help="Name of the model in MLflow.", show_default=False)],
+    labels: Labels = None,
     experiment: Annotated[
         str | None, typer.Option(help="Preset; default: the champion's, else gwm, or realtime for samples of watch.")
     ] = None,
@@ -217,10 +229,17 @@ def retrain(
         weights=weights,
         exclude=exclude,
         keep_everything=keep_everything,
+        labels=labels,
     )
     print_facts({name: value for name, value in result.items() if value is not None}, title="retraining")
     if page := result.get("page"):
         _copy_page(page, model)
+        _suggest_labels(dataset, f"models:/{model}@champion")
+
+
+def _suggest_labels(dataset: str, model: str) -> None:
+    command = shlex.join(["gwm", "label", "--dataset", dataset, "--model", model])
+    typer.echo(f"to teach it what you want, correct ten frames: {command}", err=True)
 
 
 def _copy_page(page: str, model: str) -> None:
@@ -238,11 +257,6 @@ def _copy_page(page: str, model: str) -> None:
         typer.echo(f"to see what changed, open {file}", err=True)
     except StorageError as error:  # the retraining itself has succeeded
         typer.echo(f"the page was not copied: {error}", err=True)
-
-
-def split(names: str | None) -> list[str] | None:
-    """Turn ``a,b,c`` into a list; None stays None."""
-    return None if names is None else [name.strip() for name in names.split(",") if name.strip()]
 
 
 def promote(

@@ -32,11 +32,24 @@ OptionalModel = Annotated[
         "runs:/ID or a folder. Without it, the default pipeline is used."
     ),
 ]
+Only = Annotated[
+    str | None,
+    typer.Option(help="Keep only these kinds of objects, such as car,lorry; needs a model that knows kinds."),
+]
+Labels = Annotated[
+    str | None,
+    typer.Option(help="Folder of a few labelled frames: COCO, YOLO, MOT, CVAT, masks, or results of gwm review."),
+]
 JsonFile = Annotated[
     str | None, typer.Option("--json", metavar="[FILE]", help="Print the complete result as JSON, or write it to FILE.")
 ]
 
 _STDOUT = "-"
+
+
+def split(names: str | None) -> list[str] | None:
+    """Turn ``a,b,c`` into a list; None stays None."""
+    return None if names is None else [name.strip() for name in names.split(",") if name.strip()]
 
 
 def with_options(**groups: type) -> Callable[[Callable[..., None]], Callable[..., None]]:

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from pipelines.commands.options import OptionalModel, Quick, Resting, Sam2
+from pipelines.commands.options import Only, OptionalModel, Quick, Resting, Sam2, split
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.base.options import ObjectOptions
@@ -36,8 +36,8 @@ def segment(
         list[str] | None,
         typer.Option(
             "--format",
-            help="Also write coco or ytvis (JSON), mot (MOTChallenge tracker results, not ground truth), "
-            "csv (a row per object and frame), cutout "
+            help="Also write coco or ytvis (JSON), yolo (polygons), mot (MOTChallenge tracker results, not ground "
+            "truth), csv (a row per object and frame), cutout "
             "(video with alpha), green (green-screen video) or rgba (PNG frames with alpha); repeatable. PNG masks are "
             "always written.",
         ),
@@ -46,6 +46,7 @@ def segment(
         list[int] | None,
         typer.Option("--object", min=1, help="Show only this object id in cutout, green and rgba; repeatable."),
     ] = None,
+    only: Only = None,
     min_size: Annotated[
         float, typer.Option(min=0, max=1, help="Drop objects that cover less than this fraction of the frame.")
     ] = ObjectOptions.min_size,
@@ -94,7 +95,8 @@ def segment(
         reference = resolve_alias(model) if model else None
         folder = str(resolve_model(reference, load_settings())) if reference else None
     spec = choose_predictor(folder, reference, adapt_steps=adapt, quick=quick, resting=resting, sam2=sam2, crf=crf)
-    spec = replace(spec, limits=ObjectOptions(min_size=min_size, min_seconds=min_seconds), max_pixels=max_pixels)
+    limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds, only=tuple(split(only) or ()))
+    spec = replace(spec, limits=limits, max_pixels=max_pixels)
     decode = DecodeOptions(assumed_frame_rate=frame_rate)
     options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
     if plan:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from pipelines.commands.options import Only, split
 from tasks.base.errors import InputError, printable
 from tasks.base.text import plural
 
@@ -37,6 +38,7 @@ def watch(
             "streams, without a restart."
         ),
     ] = None,
+    only: Only = None,
     record: Annotated[bool, typer.Option("--record", help="Save training samples to GWM_FOOTAGE.")] = False,
     record_minutes: Annotated[float, typer.Option(help="With --record: minutes per camera and day.")] = 10.0,
     keep: Annotated[
@@ -70,7 +72,13 @@ def watch(
 
     settings = load_settings()
     options = WatchOptions.parse(
-        settings, out=out, model=model, keep=keep, record_minutes=record_minutes, record=record
+        settings,
+        out=out,
+        model=model,
+        keep=keep,
+        record_minutes=record_minutes,
+        record=record,
+        only=tuple(split(only) or ()),
     )
     if not sources and not (options.out and (options.out / "events.jsonl").exists()):
         raise InputError(f"no source, and no events in {out}: expected a camera's URL, a YAML file or recordings")
@@ -119,5 +127,5 @@ def _describe(event: Event) -> str:
     passed = dict.fromkeys([*event.zones, *(f"{each.line} {each.direction}" for each in event.crossings)])
     seconds = f"{(event.end - event.start).total_seconds():.1f} s"
     start = f"{event.start:%Y-%m-%d %H:%M:%S}{' (guessed)' if event.time_source == 'modified' else ''}"
-    parts = (start, event.camera, seconds, ", ".join(passed), event.clip)
+    parts = (start, event.camera, event.kind, seconds, ", ".join(passed), event.clip)
     return printable("  ".join(filter(None, parts)))

@@ -110,11 +110,12 @@ class IngestPolicy:
 
 @dataclass(frozen=True, kw_only=True)
 class ObjectOptions:
-    """Thresholds below which an object is dropped as too small or too short-lived.
+    """Which objects are dropped: those that are too small, too short-lived, or of another kind.
 
     Attributes:
         min_size: Minimum fraction of the frame, averaged over the frames in which the object is visible.
         min_seconds: Minimum time for which the object is visible.
+        only: The kinds to keep; empty keeps all.
 
     Raises:
         InputError: If a value is out of range.
@@ -122,6 +123,7 @@ class ObjectOptions:
 
     min_size: float = 0.0002
     min_seconds: float = 0.25
+    only: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if not 0 <= self.min_size <= 1:

@@ -85,7 +85,8 @@ class Settings(BaseSettings):
     train_threads: int | None = Field(
         default=None,
         ge=1,
-        description="CPU threads per training worker; by default the node's CPUs divided by its workers.",
+        description="CPU threads per training worker; by default the node's CPUs divided by its workers. A training "
+        "without Ray follows `OMP_NUM_THREADS`.",
     )
     train_stop_seconds: float = Field(
         default=6.0, gt=0, description="Seconds that training may take to write a final checkpoint after SIGTERM."

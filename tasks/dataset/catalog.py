@@ -24,6 +24,9 @@ from tasks.storage.location import location
 METADATA_KEY = "gwm"
 """Key of the commit metadata that holds a version's totals, so that versions can be listed without opening them."""
 
+LABELS_PROPERTY = "gwm.labels"
+"""The table property that names the labelled frames of a version; see ``annotations.py``."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class DatasetVersion:
@@ -53,12 +56,14 @@ def open_dataset(uri: str, version: int | None = None) -> DatasetSnapshot:
     require_frame_columns((field.name for field in table.schema().fields), uri)
     version = table.version()
     created = datetime.fromtimestamp(table.metadata().created_time / 1000, UTC)
+    labels = table.metadata().configuration.get(LABELS_PROPERTY)
     del table  # it holds 2 kB per shard
     return DatasetSnapshot(
         uri=location(uri).uri,  # absolute, since other processes have other working directories
         version=version,
         videos=videos_of_entries(entries, uri),
         created=created,
+        labels=labels,
     )
 
 

@@ -144,7 +144,7 @@ class DatasetPin:
     uri: str
     version: int
     content: Annotated[str | None, Field(exclude=True)] = field(default=None, compare=False)
-    """A hash of the version's videos and their recipes, which tells it from another dataset at the same URI."""
+    """A hash of the version's videos, recipes and labels, which tells it from another dataset at the same URI."""
 
     def __str__(self) -> str:
         return f"{self.uri} version {self.version}"
@@ -156,6 +156,7 @@ class DatasetSnapshot:
 
     Attributes:
         created: when the first version of the dataset was committed (UTC).
+        labels: the name of its list of labelled frames, if it has one.
         masks: filled by ``masks.with_masks``: for each segmented clip, a copy whose ``shards`` are its mask shards.
     """
 
@@ -163,14 +164,20 @@ class DatasetSnapshot:
     version: int
     videos: tuple[StoredVideo, ...]
     created: datetime
+    labels: str | None = None
     masks: Mapping[ClipKey, StoredClip] = field(default_factory=dict, hash=False)
 
     @cached_property
     def pin(self) -> DatasetPin:
         """The URI, version and content hash of this snapshot."""
         videos = sorted(f"{video.video_id} {video.recipe_hash} {video.num_frames}" for video in self.videos)
-        content = hashlib.sha256("\n".join(videos).encode()).hexdigest()[:16]
+        content = hashlib.sha256("\n".join([*videos, *filter(None, [self.labels_content])]).encode()).hexdigest()[:16]
         return DatasetPin(uri=self.uri, version=self.version, content=content)
+
+    @property
+    def labels_content(self) -> str | None:
+        """A hash of the labelled frames and their objects, whichever files they came from."""
+        return self.labels and self.labels.partition("-")[0]
 
     @property
     def frames(self) -> Location:

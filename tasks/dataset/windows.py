@@ -14,8 +14,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from itertools import pairwise
+from typing import TypeVar
 
 from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot, StoredClip, StoredFootage, StoredVideo
+
+_Item = TypeVar("_Item")
 
 WINDOW_FRAMES = 80
 """Long enough for the teacher's background model, and short enough to spread a sample over many clips."""
@@ -87,6 +90,12 @@ def camera_of(footage: StoredFootage) -> tuple[str, int, int]:
 def count_frames(windows: Iterable[Window]) -> int:
     """Return the number of frames in all windows."""
     return sum(len(window.frames) for window in windows)
+
+
+def spread(items: Sequence[_Item], count: int) -> tuple[_Item, ...]:
+    """Return the centres of ``count`` equal parts of ``items``, or all items if there are fewer."""
+    count = min(count, len(items))
+    return tuple(items[(2 * part + 1) * len(items) // (2 * count)] for part in range(count))
 
 
 def sample_windows(

@@ -237,6 +237,7 @@ def describe_model(model_uri: str, reference: str | None = None) -> EvaluatedMod
         checkpoint=provenance.get("checkpoint") or (IMPORTED if provenance["step"] is None else LAST_STEP),
         num_parameters=description.get("num_parameters"),
         training_seconds=provenance.get("training_seconds"),
+        num_labelled_frames=experiment.get("labels", {}).get("num_frames", 0),
         object_segment=roles.get("object_segment"),
         segment_statistics=roles.get("evidence", {}),
     )

@@ -3,15 +3,18 @@
 Rows of ``gt.txt`` are ``frame, id, left, top, width, height, mark``; frames and pixels count from 1, and rows with mark
 0 are not scored. MOT16, MOT17 and MOT20 add a class and a visibility: only pedestrians are scored, and predictions that
 match a distractor, such as a reflection, are dropped. MOT15 adds three world coordinates, which are not used.
+An export of CVAT names its own classes, all of which are scored.
+
+A frame without a row is unknown, and is not scored. Only in the benchmark's own layout, with ``seqinfo.ini`` and rows
+for most frames, does it count as empty.
 """
 
 from __future__ import annotations
 
 import configparser
 import operator
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import reduce
 from pathlib import Path
 
@@ -21,6 +24,7 @@ from jaxtyping import Bool, Float, Int
 from model.masks.ids import object_extents
 from model.masks.shapes import Ids
 from model.metrics.tracking import FrameOverlaps, TrackingCounts, box_iou, count_tracking, match_boxes
+from tasks.annotations.mot import CLASS_NAMES_FILE, COLUMNS, classes_in, parse_table
 from tasks.base.errors import DatasetError
 from tasks.base.text import decode_text, plural
 from tasks.evaluation.benchmarks.files import (
@@ -41,7 +45,6 @@ from tasks.segmentation.objects import read_clip_ids
 from tasks.storage.location import Location, location
 
 _LAYOUT = "<sequence>/gt/gt.txt with <sequence>/img1/*.jpg, or <sequence>/gt.txt with one video"
-_COLUMNS = "frame,id,left,top,width,height,mark"
 _PEDESTRIAN = 1
 _NUM_CLASSES = 13
 _DISTRACTORS = (2, 7, 8, 12)  # person on a vehicle, static person, distractor, reflection
@@ -58,6 +61,8 @@ class AnnotatedBoxes:
     is_scored: Bool[np.ndarray, " n"]
     is_distractor: Bool[np.ndarray, " n"]
     notes: tuple[str, ...]
+    is_sparse: bool = False
+    """Whether only the frames that have a row are scored."""
 
 
 class MotChallenge:
@@ -98,8 +103,10 @@ class MotChallenge:
 def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[Ids]) -> Iterator[FrameOverlaps]:
     """Yield the scored boxes of each frame, without the predictions that match a distractor."""
     for frame, label_map in enumerate(label_maps):
-        extents = object_extents(label_map)
         rows = np.flatnonzero(annotated.frames == frame)
+        if annotated.is_sparse and not len(rows):
+            continue
+        extents = object_extents(label_map)
         boxes = [(e.left + 1, e.top + 1, e.right - e.left, e.bottom - e.top) for e in extents.values()]
         iou = box_iou(annotated.boxes[rows], np.array(boxes, float).reshape(-1, 4))
         matched_rows, matched_columns = match_boxes(iou)
@@ -108,9 +115,9 @@ def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[Ids]) -> Iter
         yield FrameOverlaps(annotated.ids[rows[scored]], np.array(list(extents), int)[kept], iou[scored][:, kept])
 
 
-def parse_boxes(text: str, file: str, *, is_mot20: bool = False) -> AnnotatedBoxes:
+def parse_boxes(text: str, file: str, *, is_mot20: bool = False, has_own_classes: bool = False) -> AnnotatedBoxes:
     """Parse the ``gt.txt`` named ``file``. Raises DatasetError if it is malformed or has no row to score."""
-    table = _parse_table(text, file)
+    table = parse_table(text, file)
     frames = table[:, 0].astype(int)
     ids = table[:, 1].astype(int)
     marks = table[:, 6]
@@ -118,19 +125,19 @@ def parse_boxes(text: str, file: str, *, is_mot20: bool = False) -> AnnotatedBox
     if (counts > 1).any():
         frame, number = pairs[counts.argmax()]
         raise DatasetError(f"{file}: frame {frame} has the id {number} more than once; expected one box for each id")
-    has_classes = table.shape[1] in (8, 9) and bool((table[:, 7] != -1).any())
-    classes = table[:, 7] if has_classes else np.full(len(table), _PEDESTRIAN)
+    listed = None if has_own_classes else classes_in(table)
+    classes = np.full(len(table), _PEDESTRIAN) if listed is None else listed
     if unknown := sorted(set(classes.tolist()) - set(range(1, _NUM_CLASSES + 1))):
         raise DatasetError(
             f"{file} has the class {unknown[0]:g} in column 8; expected MOTChallenge's classes from 1 (pedestrian) to "
-            f"{_NUM_CLASSES}, or only the columns {_COLUMNS}"
+            f"{_NUM_CLASSES}, a {CLASS_NAMES_FILE} with the names of your own beside it, or only the columns {COLUMNS}"
         )
     is_scored = (np.trunc(marks) != 0) & (classes == _PEDESTRIAN)
     if not is_scored.any():
         raise DatasetError(f"{file} has no box to score; expected rows with 1 in column 7, and in column 8 if a class")
     fractional = (marks != 0) & (np.trunc(marks) == 0)
     notes = {
-        "only pedestrians are scored, and predictions that match a distractor are dropped": has_classes,
+        "only pedestrians are scored, and predictions that match a distractor are dropped": listed is not None,
         "rows with a fraction in column 7 are not scored, as in TrackEval; write 1 there": fractional.any(),
     }
     return AnnotatedBoxes(
@@ -141,35 +148,6 @@ def parse_boxes(text: str, file: str, *, is_mot20: bool = False) -> AnnotatedBox
         is_distractor=np.isin(classes, _MOT20_DISTRACTORS if is_mot20 else _DISTRACTORS),
         notes=tuple(note for note, applies in notes.items() if applies),
     )
-
-
-def _parse_table(text: str, file: str) -> Float[np.ndarray, "n columns"]:
-    rows: list[list[float]] = []
-    for number, line in enumerate(text.splitlines(), 1):
-        if not (words := _cells(line)):
-            continue
-        try:
-            row = list(map(float, words))
-        except ValueError:
-            row = []
-        is_complete = len(row) >= 7 and len(row) == len(rows[0] if rows else row) and all(abs(x) < 2**53 for x in row)
-        if not (is_complete and row[0] >= 1 and row[0].is_integer() and row[1].is_integer()):
-            raise DatasetError(
-                f"{file}, line {number} is {line[:80]!r}; expected the numbers {_COLUMNS}, with whole ids, frames "
-                "from 1, and equally many columns in all lines"
-            )
-        rows.append(row)
-    return np.array(rows) if rows else np.zeros((0, 7))
-
-
-def _cells(line: str) -> list[str]:
-    """Split a row, also as spreadsheets save it: with semicolons or tabs, quotes, and decimal commas."""
-    if re.fullmatch(r'"?sep=."?', line):  # Excel's declaration of the separator
-        return []
-    for separator in ";\t":
-        if len(cells := line.replace('"', "").strip(f"{separator} ").split(separator)) >= 7:
-            return [cell.strip(", ").replace(",", ".") for cell in cells if cell or separator == ";"]
-    return re.findall(r'[^\s,;"]+', re.sub(r'"(-?\d+),(\d+)"', r"\1.\2", line))
 
 
 def _annotation_file(folder: Location) -> Location | None:
@@ -201,7 +179,10 @@ def _open_sequence(name: str, folder: Location) -> tuple[FootageItem, AnnotatedB
         else FootageItem(uri=videos[0], clip=name, kind="video")
     )
     is_mot20 = info.get("name", name).upper().startswith("MOT20")
-    annotated = parse_boxes(decode_text(file.read_bytes(), file.uri), file.uri, is_mot20=is_mot20)
+    text = decode_text(file.read_bytes(), file.uri)
+    annotated = parse_boxes(
+        text, file.uri, is_mot20=is_mot20, has_own_classes=(file.parent / CLASS_NAMES_FILE).exists()
+    )
     if "imheight" in info and "imwidth" in info:
         require_size(f"{folder.uri}/seqinfo.ini", (int(info["imheight"]), int(info["imwidth"])), frame_size(footage))
     num_frames = count_frames(footage) if footage.kind == "video" else probe(footage).num_frames or 0
@@ -210,7 +191,11 @@ def _open_sequence(name: str, folder: Location) -> tuple[FootageItem, AnnotatedB
     if stated != num_frames or last > num_frames:
         source = f"gt.txt annotates frame {last}" if last > num_frames else f"seqinfo.ini states {stated}"
         raise DatasetError(f"{footage.uri} has {plural(num_frames, 'frame')}, but {source}; expected all its frames")
-    return footage, annotated
+    num_labelled = len(np.unique(annotated.frames))
+    if num_labelled == num_frames or (info and 2 * num_labelled >= num_frames):
+        return footage, annotated
+    note = f"only the {num_labelled} of {num_frames} frames that have a row are scored"
+    return footage, replace(annotated, notes=(*annotated.notes, note), is_sparse=True)
 
 
 def _read_info(file: Location) -> dict[str, str]:

@@ -14,10 +14,12 @@ import numpy as np
 import torch
 
 from model.metrics.video import average, region_similarity
+from tasks.annotations.pictures import COLOURS
 from tasks.base.errors import FootageError
 from tasks.base.local_paths import without_folder
 from tasks.base.release import stamped
 from tasks.base.settings import Settings
+from tasks.evaluation.annotated import LabelledFootage
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.evaluation.benchmarks.types import ObjectSummary
 from tasks.evaluation.davis17 import Davis17
@@ -32,10 +34,15 @@ from tasks.segmentation.runs.segment import segment
 from tasks.storage.location import Location, location
 from tasks.visualisation.pages import data_uri, render
 
-ObjectBenchmark = Davis17 | YouTubeVis | MotChallenge
+ObjectBenchmark = Davis17 | YouTubeVis | MotChallenge | LabelledFootage
 """Each has the ``footage`` of its sequences and their ``coverage``, and can ``compare`` and ``summarise`` results."""
 
-OBJECT_BENCHMARKS: dict[str, type[ObjectBenchmark]] = {"davis17": Davis17, "ytvis": YouTubeVis, "mot": MotChallenge}
+OBJECT_BENCHMARKS: dict[str, type[ObjectBenchmark]] = {
+    "davis17": Davis17,
+    "ytvis": YouTubeVis,
+    "mot": MotChallenge,
+    "labels": LabelledFootage,
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,15 +55,16 @@ class ObjectReport:
     summary: ObjectSummary
     posters: Mapping[str, str]
     supervised_model: str | None = None
+    num_labelled_frames: int = 0
 
     @property
     def notes(self) -> tuple[str, ...]:
         """What a reader of the scores has to know."""
-        return (*self.summary.notes, *supervision_notes(self.supervised_model))
+        return (*self.summary.notes, *supervision_notes(self.supervised_model, self.num_labelled_frames))
 
     @property
     def headline(self) -> float:
-        """The main score: J&F, AP or HOTA."""
+        """The main score: J&F, AP, HOTA or F1."""
         return next(iter(self.summary.averages.values()))
 
     def document(self) -> dict[str, Any]:
@@ -70,12 +78,15 @@ class ObjectReport:
             "objects": self.summary.rows,
             "notes": list(self.notes),
             "supervised_model": self.supervised_model,
+            **({"labelled_frames": self.num_labelled_frames} if self.num_labelled_frames else {}),
         }
         return with_nulls(stamped(record))
 
     def to_html(self) -> str:
         """Return the report as one self-contained page."""
-        return render("objects.html", title=f"{self.benchmark}: {without_folder(self.reference)}", report=self)
+        return render(
+            "objects.html", title=f"{self.benchmark}: {without_folder(self.reference)}", report=self, colours=COLOURS
+        )
 
 
 def evaluate_objects(
@@ -88,19 +99,23 @@ def evaluate_objects(
     reference: str,
     on_progress: Callable[[SegmentProgress], None] = lambda now: None,
     settings: Settings | None = None,
+    footage: Sequence[str] = (),
 ) -> ObjectReport:
     """Segment the sequences of a benchmark, and score each object.
 
     The folder ``work`` keeps the masks until all sequences are scored, so that an interrupted evaluation resumes. The
-    other arguments are those of ``segment``.
+    benchmark ``labels`` also looks for its videos in ``footage``. The other arguments are those of ``segment``.
 
     Raises:
         FootageError: An annotation is invalid, or a sequence cannot be segmented. No sequence is skipped, because an
             average over fewer would not be comparable.
     """
-    opened = OBJECT_BENCHMARKS[benchmark](location(root).uri, names or None)
+    uri = location(root).uri
+    opened = (
+        LabelledFootage(uri, names or None, footage) if footage else OBJECT_BENCHMARKS[benchmark](uri, names or None)
+    )
     sources = {item.uri: name for name, item in opened.footage.items()}
-    found = segment(list(sources), loaded, work, on_progress=on_progress, settings=settings)
+    found = segment(list(sources), loaded, work, on_progress=on_progress, settings=settings, splits_albums=False)
     if found.rejections:
         first = found.rejections[0]
         raise FootageError(first.reason, f"{first.source} can not be scored: {first.detail}")
@@ -119,6 +134,7 @@ def evaluate_objects(
         summary=opened.summarise(compared),
         posters=posters,
         supervised_model=loaded.spec.preset.supervised_model,
+        num_labelled_frames=loaded.model.num_labelled_frames,
     )
 
 

@@ -20,6 +20,7 @@ from model.metrics.video import PROTOCOLS, statistics
 from tasks.base.credentials import map_strings
 from tasks.base.local_paths import without_folder
 from tasks.base.release import VERSION
+from tasks.base.text import plural
 from tasks.evaluation.benchmarks.types import Benchmark
 from tasks.evaluation.job import EvaluationJob
 from tasks.evaluation.scores import (
@@ -47,7 +48,8 @@ class Score:
         coverage: How much of the published benchmark was scored.
         crf: Preset of the dense CRF that refined the masks, if any.
         network_size: Input size of the network, for still images.
-        supervised_model: The network that made the masks, if it was trained on human masks.
+        supervised_model: The network that made the masks, if it was trained on human masks; or the
+            labelled frames that the model has learned from.
     """
 
     benchmark: str
@@ -73,7 +75,9 @@ class Score:
     @property
     def refinement(self) -> list[str]:
         """The part of ``key`` that says what refined the masks; empty if nothing did."""
-        return ["sam2"] if self.supervised_model else [f"crf-{self.crf}"] if self.crf else []
+        if self.supervised_model:
+            return ["sam2" if self.supervised_model == "SAM 2" else "labelled"]
+        return [f"crf-{self.crf}"] if self.crf else []
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -100,6 +104,7 @@ class EvaluatedModel:
     checkpoint: str = LAST_STEP
     num_parameters: int | None = None
     training_seconds: float | None = None
+    num_labelled_frames: int = 0
     object_segment: int | None = None
     segment_statistics: Mapping[str, Sequence[float]] = field(default_factory=dict)
 
@@ -145,11 +150,20 @@ class EvaluationReport:
     @property
     def notes(self) -> tuple[str, ...]:
         """What a reader of the scores has to know."""
-        return (*self.benchmark.notes, *supervision_notes(self.job.preset.supervised_model))
+        return (
+            *self.benchmark.notes,
+            *supervision_notes(self.job.preset.supervised_model, self.model.num_labelled_frames),
+        )
+
+    @property
+    def supervised_model(self) -> str | None:
+        """What brings labels into the masks; None if they are label-free."""
+        count = self.model.num_labelled_frames
+        return self.job.preset.supervised_model or (plural(count, "labelled frame") if count else None)
 
     def title(self, choice: str) -> str:
         """Return the display name of a foreground choice, including the CRF preset if there is one."""
-        if supervised := self.job.preset.supervised_model:
+        if supervised := self.supervised_model:
             return f"with {supervised}" if choice == LABEL_FREE else f"{FOREGROUND_CHOICES[choice].title}, {supervised}"
         return FOREGROUND_CHOICES[choice].title + (f", CRF {self.job.crf}" if self.job.crf else "")
 
@@ -172,7 +186,7 @@ class EvaluationReport:
             num_sequences=len(self.sequences),
             coverage=self.benchmark.coverage,
             crf=self.job.crf,
-            supervised_model=self.job.preset.supervised_model,
+            supervised_model=self.supervised_model,
             network_size=self.job.network_size if self.of_images else None,
         )
 
@@ -233,7 +247,7 @@ class EvaluationReport:
             "model": map_strings(asdict(self.model), without_folder),
             "optical_flow": None if self.of_images else self.job.optical_flow,
             "preset": self.job.preset.name,
-            "supervised_model": self.job.preset.supervised_model,
+            "supervised_model": self.supervised_model,
             "merged_by_features": self.job.merging.name,
             "network_size": self.headline.network_size,
             "crf": {"name": self.job.crf, **asdict(crf_preset(self.job.crf))} if self.job.crf else None,
@@ -308,9 +322,13 @@ class EvaluationReport:
         return float(curve.max()), (int(curve.argmax()) + 1) / NUM_LEVELS
 
 
-def supervision_notes(supervised_model: str | None) -> list[str]:
+def supervision_notes(supervised_model: str | None, num_labelled_frames: int = 0) -> list[str]:
     """Return the note for scores that are not label-free; none for the others."""
-    return [f"not label-free: {supervised_model} was trained on human masks"] if supervised_model else []
+    notes = [f"not label-free: {supervised_model} was trained on human masks"] if supervised_model else []
+    if num_labelled_frames:
+        frames = plural(num_labelled_frames, "labelled frame")
+        notes.append(f"not label-free: the model has learned from {frames}, so score it on others")
+    return notes
 
 
 def with_nulls(tree: Any) -> Any:

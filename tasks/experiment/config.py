@@ -122,6 +122,21 @@ class TeacherConfig(_Frozen):
     )
 
 
+class LabelsConfig(_Frozen):
+    """Training on the frames of a dataset that people have labelled."""
+
+    fraction: float = Field(
+        default=0.0,
+        ge=0,
+        le=1,
+        description="Of the samples, once there are pseudo-labels too. A detector gets 0.5 if its dataset has labels; "
+        "0 keeps it label-free.",
+    )
+    num_frames: int = Field(
+        default=0, ge=0, description="Set by the training: the labelled frames that the weights have learned from."
+    )
+
+
 class RecordingConfig(_Frozen):
     """How often a training run writes checkpoints, metrics and images."""
 
@@ -153,6 +168,8 @@ class ExperimentConfig(_Frozen):
     optimisation: OptimisationConfig = Field(default_factory=OptimisationConfig)
     teacher: TeacherConfig = Field(default_factory=TeacherConfig, exclude_if=lambda given: given == TeacherConfig())
     """Stored only if it is used, so that other trainings keep their records and ids."""
+    labels: LabelsConfig = Field(default_factory=LabelsConfig, exclude_if=lambda given: given == LabelsConfig())
+    """Likewise."""
     recording: RecordingConfig = Field(default_factory=RecordingConfig)
     refinement: RefinementConfig = Field(default_factory=RefinementConfig)
 
@@ -228,7 +245,7 @@ def resolve_experiment(tree: Mapping[str, Any], overrides: Sequence[str | Overri
 def _keys_beside(path: Sequence[int | str], tree: Mapping[str, Any]) -> str:
     method = {key: value for key, value in tree.get("method", {}).items() if key == "name"}
     node: Any = ExperimentConfig.model_validate(
-        {"name": "any", "method": method, "teacher": {"mask_weight": 1}}
+        {"name": "any", "method": method, "teacher": {"mask_weight": 1}, "labels": {"fraction": 1}}
     ).model_dump()
     for part in path[:-1]:
         node = node[part]

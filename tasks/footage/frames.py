@@ -100,7 +100,7 @@ _ALL = DecodeOptions()
 
 def iterate_frames(
     item: FootageItem, options: DecodeOptions = _ALL, limits: DecodeLimits | None = None
-) -> Iterator[Frame]:
+) -> Generator[Frame]:
     """Yield the frames of a clip in order. Closing the iterator ends the decoder process.
 
     ``limits`` defaults to those of the settings. Raises FootageError, possibly after some frames: a clip is known to

@@ -150,7 +150,7 @@ def _stored_clips(
     video: StoredVideo, item: FootageItem, times: Mapping[int, tuple[float, float]], limits: DecodeLimits
 ) -> Iterator[tuple[StoredClip, Iterator[Frame]]]:
     """Yield each clip with its decoded frames. ``times`` has the seconds of each shot's first and last frame."""
-    frames = iterate_frames(item, stored_options(video, item, list(times.values()), limits), limits)
+    frames: Iterator[Frame] = iterate_frames(item, stored_options(video, item, list(times.values()), limits), limits)
     for number, clip in enumerate(video.clips):
         if clip.shot != number:  # an earlier shot was left out as a near-duplicate
             if clip.shot not in times:

@@ -1,85 +1,55 @@
-"""Writes frames and their stored masks as a detection dataset with one class. SPLIT is train, valid or test::
+"""Writes frames and their stored masks as a detection dataset. SPLIT is train, valid or test::
 
     yolo    data.yaml  SPLIT/images/NAME.jpg  SPLIT/labels/NAME.txt
     coco    SPLIT/_annotations.coco.json  SPLIT/NAME.jpg
     both    README.txt  contact_sheet.jpg
 
-``detection_frames.py`` chooses the frames.
+``detection_frames.py`` chooses the frames. There is one class, unless the model that made the masks knows kinds.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
-from functools import partial, reduce
-from typing import Any, NamedTuple
+import logging
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Any
 
 import cv2
 import numpy as np
-from numpy.typing import NDArray
 
-from model.masks.regions import Region, components, regions_in
-from model.masks.shapes import Ids, Image
+from model.masks.boxes import Box, boxes_of
+from model.masks.regions import regions_in
+from model.masks.run_length import RunLengthIds
+from model.masks.shapes import Image
+from model.video.kinds import MAX_CROPS, UNKNOWN, KindClassifier
+from tasks.base.errors import ModelNotFoundError
 from tasks.base.progress import OnProgress, visit
-from tasks.dataset.masks import read_objects
+from tasks.base.settings import Settings
+from tasks.dataset.frames import FrameReader
+from tasks.dataset.masks import MaskMethod, read_objects
 from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot
+from tasks.dataset.windows import spread
 from tasks.inspection.detection_frames import SPLITS, Selection, TimedFrame
+from tasks.prediction.networks import kind_classifier
+from tasks.registry.model_files import read_model_files
+from tasks.registry.registry import resolve_model
+from tasks.segmentation.outlines import Outline, class_numbers, coco_categories, outlines_in, yolo_lines, yolo_names
 from tasks.storage.location import Location
 from tasks.visualisation.pictures import contact_sheet, jpeg_bytes, object_colour
 
+logger = logging.getLogger(__name__)
+
 DETECTION_FORMATS = ("yolo", "coco")
 
-Polygon = NDArray[np.int32]
-"""Columns and rows, [n, 2]. Coordinates are pixel corners, as in COCO."""
-
-_MIN_PART = 0.05  # of the area of an object's largest component; a distant speck would stretch the box
-_TOLERANCE_PX = 0.75  # removes the staircase of a diagonal edge
-_DATA_YAML = "train: train/images\nval: valid/images\ntest: test/images\nnc: 1\nnames: [object]\n"
+_DATA_YAML = "train: train/images\nval: valid/images\ntest: test/images\n"
 _SHEET_ROWS = {"train": 4, "valid": 1, "test": 1}
 _SHEET_COLUMNS = 5
 _TILE_WIDTH = 384
 _TILE_HEIGHT = 240
 _CAPTION_HEIGHT = 18
-
-
-class Outline(NamedTuple):
-    """An object, with one polygon per connected component. Holes are filled."""
-
-    track: int
-    xywh: tuple[int, int, int, int]
-    area: int
-    polygons: list[Polygon]
-
-    def bridged(self) -> Polygon:
-        """Return a single polygon, in which bridges without area join the components."""
-        return reduce(_bridge, self.polygons)
-
-
-def outlines_in(ids: Ids) -> list[Outline]:
-    """Return the objects of an id map, sorted by id."""
-    outlines = []
-    for track, region in regions_in(ids).items():
-        _, found = components(region.mask, 1)
-        least = _MIN_PART * max(part.area for part in found)
-        parts = [Region(region.left + one.left, region.top + one.top, one.mask) for one in found if one.area >= least]
-        whole = reduce(Region.joined, parts)
-        outlines.append(Outline(track, whole.xywh, whole.area, [_polygon(part) for part in parts]))
-    return outlines
-
-
-def _polygon(part: Region) -> Polygon:
-    # Contours run through pixel centres. At twice the size, each of these lies next to one corner of a pixel.
-    doubled = part.mask.view(np.uint8).repeat(2, 0).repeat(2, 1)
-    (contour,), _ = cv2.findContours(doubled, cv2.RETR_EXTERNAL, cv2.CHAIN_APPROX_SIMPLE)
-    exact = (contour + 1) // 2
-    simple = cv2.approxPolyDP(exact, _TOLERANCE_PX, True)
-    return (simple if len(simple) >= 4 else exact).reshape(-1, 2) + np.array([part.left, part.top], np.int32)
-
-
-def _bridge(first: Polygon, second: Polygon) -> Polygon:
-    here, there = divmod(int(np.linalg.norm(first[:, None] - second, axis=2).argmin()), len(second))
-    return np.concatenate([first[: here + 1], second[there:], second[: there + 1], first[here:]])
 
 
 _Labelled = tuple[TimedFrame, list[Outline]]
@@ -92,7 +62,9 @@ def write_detection(
     parts = selection.parts
     num_written = 0
     labelled = {split: list[_Labelled]() for split in SPLITS}
-    results = visit(partial(_write_part, snapshot, target, output), parts, on_progress, lambda p: p[1][0].clip.clip)
+    kinds = _classifier_of(selection.methods)
+    write = partial(_write_part, snapshot, target, output, kinds)
+    results = visit(write, parts, on_progress, lambda p: p[1][0].clip.clip)
     for (split, _), (frames, is_new) in zip(parts, results, strict=True):
         labelled[split] += frames
         num_written += is_new
@@ -103,12 +75,52 @@ def write_detection(
         tiles = [_tile(_image_file(target, output, split, each[0]).read_bytes(), split, *each) for each in shown]
         rows += [tiles[start : start + _SHEET_COLUMNS] for start in range(0, count, _SHEET_COLUMNS)]
         if output == "coco":
-            (target / f"{split}/_annotations.coco.json").write_bytes(_coco_json(frames, selection.notice))
+            (target / f"{split}/_annotations.coco.json").write_bytes(
+                coco_json(frames, _classes(kinds), selection.notice)
+            )
     (target / "contact_sheet.jpg").write_bytes(jpeg_bytes(contact_sheet(rows, height=_TILE_HEIGHT + _CAPTION_HEIGHT)))
     (target / "README.txt").write_bytes(f"{selection.notice}\n{selection.report}\n".encode())
     if output == "yolo":  # without the key "path", so that the folder can be moved
-        (target / "data.yaml").write_bytes(f"# {selection.notice}\n{_DATA_YAML}".encode())
+        (target / "data.yaml").write_bytes(f"# {selection.notice}\n{_DATA_YAML}{yolo_names(_classes(kinds))}".encode())
     return num_written
+
+
+def _classifier_of(methods: Collection[MaskMethod]) -> KindClassifier | None:
+    """Return the kinds of the one model that made all masks; None if it knows none, or is gone."""
+    if len(methods) != 1:
+        return None
+    (method,) = methods
+    name = method.name.partition(" --")[0]
+    if "/" not in name:  # a bundled pipeline
+        return None
+    reference = f"{name}/{method.version.partition('+')[0]}" if name.startswith("models:/") else name
+    try:
+        return kind_classifier(read_model_files(str(resolve_model(reference, Settings()))).kinds)
+    except ModelNotFoundError:
+        logger.warning("the objects are exported without kinds, because the model %s is gone", reference)
+        return None
+
+
+def _classes(kinds: KindClassifier | None) -> dict[str | None, int]:
+    return class_numbers((*kinds.prototypes.names, UNKNOWN) if kinds else ())
+
+
+def _kinds_of(
+    kinds: KindClassifier, snapshot: DatasetSnapshot, frames: Sequence[TimedFrame], masks: RunLengthIds
+) -> dict[int, str]:
+    """Classify the tracks of a clip by some of the exported frames that show them."""
+    views = defaultdict[int, list[tuple[int, Box]]](list)
+    for frame, ids in zip(frames, masks, strict=True):
+        regions = regions_in(ids)
+        for track, box in zip(regions, boxes_of(regions.values()), strict=True):
+            views[track].append((frame.index, box))
+    reader = FrameReader.of_clip(snapshot.pin, frames[0].clip)
+
+    def crop(index: int, box: Box) -> Image:
+        return kinds.crop(reader.read_image(0, index).permute(1, 2, 0).contiguous().numpy(), box, masks[0].shape)
+
+    crops = {track: [crop(*view) for view in spread(own, MAX_CROPS)] for track, own in views.items()}
+    return {track: kind.name for track, kind in kinds.classify(crops).items()}
 
 
 def _image_file(target: Location, output: str, split: str, frame: TimedFrame) -> Location:
@@ -116,39 +128,40 @@ def _image_file(target: Location, output: str, split: str, frame: TimedFrame) ->
 
 
 def _write_part(
-    snapshot: DatasetSnapshot, target: Location, output: str, part: tuple[str, list[TimedFrame]]
+    snapshot: DatasetSnapshot,
+    target: Location,
+    output: str,
+    kinds: KindClassifier | None,
+    part: tuple[str, list[TimedFrame]],
 ) -> tuple[list[_Labelled], bool]:
     """Return the labels, and whether a frame was missing. Each image is written last, so it marks a complete frame."""
     split, frames = part
-    masks = read_objects(snapshot, frames[0].clip, frames=[frame.index for frame in frames])
-    labelled = list(zip(frames, map(outlines_in, masks), strict=True))
+    masks = RunLengthIds(read_objects(snapshot, frames[0].clip, frames=[frame.index for frame in frames]))
+    names = _kinds_of(kinds, snapshot, frames, masks) if kinds else None
+    labelled = [(frame, outlines_in(ids, names)) for frame, ids in zip(frames, masks, strict=True)]
     missing = [each for each in labelled if not _image_file(target, output, split, each[0]).exists()]
     rows = read_rows(snapshot.frames, frames[0].clip, ["jpeg"], frames=[frame.index for frame, _ in missing])
     for (frame, outlines), row in zip(missing, rows, strict=True):
         if output == "yolo":
-            (target / f"{split}/labels/{frame.name}.txt").write_bytes(_yolo_lines(frame, outlines))
+            lines = yolo_lines(outlines, (frame.clip.height, frame.clip.width), _classes(kinds))
+            (target / f"{split}/labels/{frame.name}.txt").write_bytes(lines)
         _image_file(target, output, split, frame).write_bytes(row["jpeg"])
     return labelled, bool(missing)
 
 
-def _yolo_lines(frame: TimedFrame, outlines: Sequence[Outline]) -> bytes:
-    """Return one polygon per line. A file can not also hold boxes; readers derive them from the polygons."""
-    polygons = (each.bridged() / (frame.clip.width, frame.clip.height) for each in outlines)
-    return "".join(f"0 {' '.join(f'{value:.6f}' for value in polygon.flat)}\n" for polygon in polygons).encode()
-
-
-def _coco_json(labelled: Sequence[_Labelled], notice: str) -> bytes:
+def coco_json(labelled: Sequence[_Labelled], classes: Mapping[str | None, int], notice: str) -> bytes:
+    """Return a COCO file of frames and their objects."""
     images = []
     annotations = list[dict[str, Any]]()
     for number, (frame, outlines) in enumerate(labelled, 1):
         size = {"width": frame.clip.width, "height": frame.clip.height}
         images.append({"id": number, "file_name": f"{frame.name}.jpg", **size})
         for each in outlines:
-            ids = {"id": len(annotations) + 1, "image_id": number, "category_id": 1, "track_id": each.track}
+            ids = {"id": len(annotations) + 1, "image_id": number, "track_id": each.track}
+            ids["category_id"] = classes[each.kind] + 1
             polygons = [polygon.ravel().tolist() for polygon in each.polygons]
             annotations.append({**ids, "bbox": each.xywh, "area": each.area, "iscrowd": 0, "segmentation": polygons})
-    category = {"id": 1, "name": "object", "supercategory": "object"}  # RF-DETR skips the supercategory "none"
-    head = {"info": {"description": notice}, "licenses": [], "categories": [category]}
+    head = {"info": {"description": notice}, "licenses": [], "categories": coco_categories(classes)}
     return json.dumps({**head, "images": images, "annotations": annotations}, separators=(",", ":")).encode()
 
 

@@ -22,7 +22,7 @@ from tasks.base.errors import DatasetError, InputError
 from tasks.base.progress import OnProgress, visit
 from tasks.base.text import plural
 from tasks.dataset.clips import read_clips
-from tasks.dataset.masks import read_masks, read_objects
+from tasks.dataset.masks import MaskMethod, read_masks, read_objects
 from tasks.dataset.rows import read_rows
 from tasks.dataset.snapshot import DatasetSnapshot, StoredClip
 from tasks.segmentation.objects import Seen, measure, small
@@ -66,6 +66,7 @@ class Selection:
     splits: Splits
     notice: str
     report: str
+    methods: frozenset[MaskMethod] = frozenset()
 
     @property
     def parts(self) -> list[tuple[str, list[TimedFrame]]]:
@@ -102,13 +103,15 @@ def select_frames(snapshot: DatasetSnapshot, max_frames: int, on_progress: OnPro
             f"{examined}. {advice}; gwm preview shows the masks"
         )
     used = {snapshot.masks[frame.clip.key].shards[0].path for frame in frames}
-    methods = ", ".join(sorted({str(masks.method) for masks in read_masks(snapshot.uri) if masks.paths & used}))
+    methods = frozenset(masks.method for masks in read_masks(snapshot.uri) if masks.paths & used)
+    names = ", ".join(sorted(map(str, methods)))
     sizes = ", ".join(f"{len(part)} {split}" for split, part in splits.items())
     if num_unused := counts["usable"] - sum(map(len, splits.values())):
         examined += f". Of the usable frames, {num_unused} exceed --max-frames or are too close to another split"
     return Selection(
         splits=splits,
-        notice=f"Model-labelled by gwm ({methods}), not checked by a person. Stationary objects may have no label.",
+        methods=methods,
+        notice=f"Model-labelled by gwm ({names}), not checked by a person. Stationary objects may have no label.",
         report=f"Split by {split_by}: {sizes}. {examined}.",
     )
 

@@ -144,6 +144,7 @@ def _trace_mask(place: Location, provenance: MaskProvenance, settings: Settings)
         "adapted to the clip": provenance.adapted_steps and plural(provenance.adapted_steps, "step"),
         "refined by CRF": provenance.crf,
         "not label-free": provenance.supervised_model and f"made with {provenance.supervised_model}",
+        "labelled frames of the model": provenance.labelled_frames,
         "corrected": provenance.corrected and "by a person",
     }
     dataset, clips = _dataset_links(model.provenance)

@@ -44,7 +44,7 @@ from tasks.dataset.schema import STEPS_PER_PIXEL, flow_column
 from tasks.dataset.snapshot import DatasetSnapshot, StoredFootage, StoredShard, StoredVideo, matches_name
 from tasks.dataset.tables import FRAMES_TABLE
 from tasks.dataset.writer import FrameRow
-from tasks.footage.frames import iterate_frames
+from tasks.footage.frames import Frame, iterate_frames
 from tasks.footage.identity import check_source
 from tasks.footage.search import FootageItem
 from tasks.ingest.repair import from_time, stored_options
@@ -342,7 +342,7 @@ class RebuildWorker:
         columns = (*_COLUMNS, *(flow_column(gap) for gap in recipe.gaps))
         folder = location(self._job.dataset_uri) / FRAMES_TABLE
         options = stored_options(video, item, (time_range(folder, clip) for clip in video.clips), self._job.limits)
-        frames = iterate_frames(item, options, self._job.limits)
+        frames: Iterator[Frame] = iterate_frames(item, options, self._job.limits)
         estimator = self._estimator(recipe)
         # Split at the stored shot boundaries: the release that ingested the video may have detected other cuts.
         for clip in video.clips:

@@ -9,11 +9,13 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from model.masks.boxes import boxes_of
 from model.masks.upsampling import paint_regions, upsample_regions
 from model.video.detection import Detection, detector_of
 from model.video.detector_stream import DetectorStream
 from model.video.familiarity import UNKNOWN_SCENE, FieldMonitor
 from model.video.foreground import ForegroundDetection
+from model.video.kinds import Kind, StreamKinds
 from model.video.predictor import VideoPredictor
 from model.video.realtime import Realtime, Stream, StreamConfig
 from tasks.base.errors import InputError
@@ -30,6 +32,7 @@ class LiveObjects(NamedTuple):
     ids: NDArray[np.int32]
     boxes: dict[int, tuple[int, int, int, int]]
     confidence: dict[int, float]
+    kinds: dict[int, Kind]
 
 
 class LiveSegmenter:
@@ -53,6 +56,7 @@ class LiveSegmenter:
         self._networks = predictor.networks
         self._frame_rate = frame_rate
         self._monitor = None
+        self._kinds = self._networks.kinds and StreamKinds(self._networks.kinds)
         if isinstance(config.pipeline, Detection) and config.pipeline.fallback:
             self._monitor = FieldMonitor(detector_of(self._networks), self._networks)
         self.is_scene_unknown = False
@@ -111,7 +115,12 @@ class LiveSegmenter:
         scaled = upsample_regions(found.objects, found.probability, size)
         ids = np.zeros(size, np.int32)
         own = {(self._id_offset + number - 1) % _MAX_ID + 1: number for number in scaled}
+        kinds = {}
+        if self._kinds:
+            boxes = dict(zip(own, boxes_of(scaled[number] for number in own.values()), strict=True))
+            kinds = self._kinds.update(image, boxes, (self._id_offset + number for number in found.alive))
         return LiveObjects(
+            kinds=kinds,
             mask=paint_regions({shown: scaled[number] for shown, number in own.items()}, ids),
             ids=ids,
             boxes={shown: scaled[number].xywh for shown, number in own.items()},

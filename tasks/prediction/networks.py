@@ -24,6 +24,7 @@ from model.optical_flow.estimator import OpticalFlowEstimator
 from model.video import presets
 from model.video.chunk import Networks, Pipeline
 from model.video.detection import Detection
+from model.video.kinds import KindClassifier, KindPrototypes
 from model.video.pipelines import Guided
 from model.video.predictor import VideoPredictor
 from model.video.presets import DETECTOR, PredictorConfig
@@ -54,7 +55,7 @@ from tasks.weights.bundled import (
     THINGS_MODEL,
 )
 from tasks.weights.catalogue import DINOV2_WEIGHTS, SAM2_WEIGHTS
-from tasks.weights.features import read_sam2
+from tasks.weights.features import load_dinov2, read_sam2
 from tasks.weights.fetch import OnBytes, fetch_weights
 from tasks.weights.optical_flow import build_estimator
 
@@ -182,6 +183,7 @@ def build_predictor(
         refiner=_bundled_refiner(device),
         sam2=read_sam2(fetch_weights(SAM2_WEIGHTS).path, device) if config.sam2 else None,
         roles=model.roles,
+        kinds=kind_classifier(model.kinds, device),
         default=cache(partial(_default_networks, config.pipeline, device)),
         device=torch.device(device),
     )
@@ -194,6 +196,11 @@ def build_predictor(
     if config.pipeline.uses_objectness:
         networks = _with_objectness(networks, model, device)
     return VideoPredictor(config, networks)
+
+
+def kind_classifier(prototypes: KindPrototypes | None, device: str = "cpu") -> KindClassifier | None:
+    """Return the classifier of a model's kinds; None if it has none."""
+    return KindClassifier(prototypes, partial(load_dinov2, device)) if prototypes else None
 
 
 def _with_realtime(networks: Networks, model: LoadedModel, pipeline: Pipeline) -> Networks:

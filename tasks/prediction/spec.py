@@ -9,9 +9,11 @@ from typing import Any
 
 from model.optical_flow.estimator import OpticalFlowEstimator
 from model.video import presets
+from model.video.kinds import UNKNOWN, KindPrototypes
 from model.video.predictor import VideoPredictor
 from model.video.presets import PredictorConfig
 from model.video.tracking.identities import TrackFilter
+from tasks.base.errors import InputError
 from tasks.base.options import ObjectOptions, check_max_pixels
 from tasks.base.release import RELEASE
 from tasks.compute.shares import Needs
@@ -40,6 +42,7 @@ class PredictorSpec:
         estimator: name of the optical flow estimator; ``auto`` is the preset's, and None computes no flow.
         weights: of the estimator, in place of its default ones.
         adaptation: fine-tunes a fresh copy of the model on each clip.
+        names_kinds: whether a model's kinds are given to its objects, which only the masks' users need.
         files: the contents of ``folder``; see ``for_workers``.
     """
 
@@ -52,6 +55,7 @@ class PredictorSpec:
     estimator: str | None = "auto"
     weights: str | None = None
     adaptation: AdaptationOptions | None = None
+    names_kinds: bool = True
     files: ModelFiles | None = None
 
     def __post_init__(self) -> None:
@@ -89,6 +93,7 @@ class PredictorSpec:
             "estimator": self.estimator_name,
             "adaptation": tuning and (tuning.num_steps, tuning.learning_rate, tuning.max_pairs, tuning.max_side),
             **({"max_pixels": self.max_pixels} if self.max_pixels else {}),
+            **({"only": sorted(limits.only)} if limits.only else {}),
         }
 
     @cached_property
@@ -118,10 +123,12 @@ class PredictorSpec:
         model = model or load_model(self.files or self.folder, device=device)
         name = self.estimator_name
         estimator = build_estimator(name, self.weights, device=device) if name else None
+        used = model if self.names_kinds else replace(model, kinds=None)
+        networks = build_predictor(self.config, used, estimator, device).networks
         return LoadedPredictor(
             spec=self,
             model=model,
-            predictor=build_predictor(self.config, model, estimator, device),
+            predictor=VideoPredictor(self.config, networks, wanted_kinds(self.limits, used.kinds)),
             adapter=ClipAdapter(model, estimator, self.adaptation, device=device) if self.adaptation else None,
         )
 
@@ -143,7 +150,8 @@ class LoadedPredictor:
     def with_limits(self, limits: ObjectOptions) -> LoadedPredictor:
         """Return the same networks with other limits for small and short tracks."""
         spec = replace(self.spec, limits=limits)
-        return replace(self, spec=spec, predictor=VideoPredictor(spec.config, self.predictor.networks))
+        only = wanted_kinds(limits, self.model.kinds)
+        return replace(self, spec=spec, predictor=VideoPredictor(spec.config, self.predictor.networks, only))
 
     def for_clip(
         self, item: FootageItem, decode: DecodeOptions | None = None
@@ -155,8 +163,26 @@ class LoadedPredictor:
         return self.predictor.with_segmenter(method), record
 
 
+def wanted_kinds(limits: ObjectOptions | None, known: KindPrototypes | None) -> frozenset[str]:
+    """Return ``limits.only`` as the model spells them. Raises InputError for a kind that it does not know."""
+    if not (limits and limits.only):
+        return frozenset()
+    if known is None:
+        raise InputError(
+            f"only={','.join(limits.only)}: expected a model that knows kinds; train one by gwm retrain --labels, with "
+            "class names in the labels"
+        )
+    names = (*known.names, UNKNOWN)
+    spelt = {name.casefold(): name for name in names} | {name: name for name in names}
+    if others := [name for name in limits.only if name.casefold() not in spelt]:
+        raise InputError(f"only={','.join(others)}: expected some of the model's kinds, which are {', '.join(names)}")
+    return frozenset(spelt.get(name) or spelt[name.casefold()] for name in limits.only)
+
+
 def _digest(spec: PredictorSpec, model: LoadedModel | ModelFiles, estimator: OpticalFlowEstimator | None) -> str:
     config = spec.config
     networks = describe_networks(config, model.experiment.method, model.weights_sha256, model.roles)
     flow = (estimator.name, estimator.weights_sha256) if estimator and config.pipeline.uses_flow else None
-    return hashlib.sha256(repr((RELEASE, values_of((config, spec.adaptation)), networks, flow)).encode()).hexdigest()
+    kinds = [model.kinds, spec.identity.get("only")] if model.kinds and spec.names_kinds else []
+    described = (RELEASE, values_of((config, spec.adaptation)), networks, flow, *kinds)
+    return hashlib.sha256(repr(described).encode()).hexdigest()

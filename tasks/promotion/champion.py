@@ -1,4 +1,7 @@
-"""The gate's further comparisons: of a default training's two models, on streams, and after an upgrade."""
+"""The gate's further comparisons: of a default training's two models, on streams, and after an upgrade.
+
+A champion also gets the kinds of its dataset's labels here.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from tasks.base.errors import ConfigError, StorageError
 from tasks.base.progress import OnProgress
 from tasks.base.release import VERSION
 from tasks.base.settings import Settings
-from tasks.dataset.snapshot import DatasetPin
+from tasks.compute.allocation import select_device
+from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.compare import HEADS, Comparison
 from tasks.promotion.decide import MIN_CLIPS, decide, describe, is_no_worse, outcome_of
 from tasks.promotion.evidence import Evidence, GateRule, Purpose
@@ -21,10 +25,11 @@ from tasks.promotion.ledger import apply_decision, read_decisions
 from tasks.promotion.record import DecisionRecord
 from tasks.registry.cameras import can_stream, find_camera_model
 from tasks.registry.model_files import ModelFiles, load_model, read_model_files
-from tasks.registry.registry import NO_MODEL, find_damage, register_no_model, resolve_model
+from tasks.registry.registry import NO_MODEL, find_damage, register_no_model, register_with_kinds, resolve_model
 from tasks.registry.runs import open_run
-from tasks.registry.versions import CHAMPION, camera_model_name, find_alias
+from tasks.registry.versions import CHAMPION, camera_model_name, find_alias, find_version
 from tasks.storage.location import location
+from tasks.training.detector.kinds import learn_kinds
 from tasks.training.driver.train import TrainingResult
 from tasks.training.plans import TrainingPlan, plan_training
 from tasks.training.state.run_folder import RunFolder
@@ -101,6 +106,31 @@ def review_after_upgrade(
     return apply_decision(record, settings)
 
 
+def add_kinds(name: str, champion: str, dataset: DatasetSnapshot, settings: Settings) -> DecisionRecord | None:
+    """Promote a copy of the champion that knows the kinds of a dataset's labels. It finds the same objects.
+
+    Returns None if the champion knows them, if the labels name none, or if this was decided before.
+    """
+    files = _files(champion, settings)
+    key = f"{champion} with the kinds of {dataset.labels_content}"
+    if not dataset.labels or (files.kinds and files.kinds.labels == dataset.labels_content):
+        return None
+    if any(record.key == key for record in read_decisions(name, settings)):
+        return None
+    if (kinds := learn_kinds(dataset, select_device(settings))) is None:
+        return None
+    record = DecisionRecord(
+        key=key,
+        kind="kinds",
+        model=name,
+        challenger=register_with_kinds(settings, find_version(champion, settings), kinds).reference,
+        champion=champion,
+        promoted=True,
+        reason=f"the masks of {champion}, with the kinds {', '.join(kinds.names)}",
+    )
+    return apply_decision(record, settings)
+
+
 def _compare(
     reference: str,
     other: str | None,
@@ -112,7 +142,8 @@ def _compare(
     model = _files(reference, settings)
     with progress() as on_progress:
         comparison = Comparison(model, plan_training(model.experiment), pins, settings, on_progress, purpose=purpose)
-        return comparison.against(_files(other, settings) if other else None)[0]
+        baseline = _files(other, settings) if other else None
+        return ((purpose == "cameras" and comparison.by_labels(baseline)) or comparison.against(baseline))[0]
 
 
 def _files(reference: str, settings: Settings) -> ModelFiles:

@@ -1,7 +1,8 @@
-"""The comparison of a challenger with a baseline: the same held-out excerpts, the shipped predictor, and no labels."""
+"""The comparison of a challenger with a baseline: on the same held-out excerpts, by the shipped predictor."""
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -10,6 +11,7 @@ from functools import cached_property
 import numpy as np
 
 from model.methods.detector import DetectorConfig
+from model.metrics.detection import BoxCounts
 from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.compute.allocation import select_device
@@ -17,8 +19,9 @@ from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.dataset.snapshot import DatasetPin
 from tasks.prediction.networks import preset_of_method
 from tasks.prediction.spec import PredictorSpec
+from tasks.promotion.annotated import ScoredFrame, labelled_excerpts, scored_frames
 from tasks.promotion.decide import is_clear
-from tasks.promotion.evidence import Evidence, GateRule, Measure, MeasuredClip, Purpose
+from tasks.promotion.evidence import Evidence, GateRule, LabelScores, Measure, MeasuredClip, Purpose
 from tasks.promotion.excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
 from tasks.promotion.scoring import MAX_AREA, MIN_AREA, scoring_of
 from tasks.registry.cameras import can_stream
@@ -85,6 +88,38 @@ class Comparison:
         """Return what the challenger is compared with: a trained champion, or else the bundled model of its kind."""
         return champion if self._is_trained(champion) else self._bundled
 
+    def by_labels(self, champion: Model) -> tuple[Evidence, list[ScoredFrame]] | None:
+        """Like ``against``, on the frames that people have labelled; None if these do not decide."""
+        baseline = self.baseline_for(champion)
+        own, other = (bool(model and model.experiment.labels.num_frames) for model in (self.challenger, baseline))
+        if not (labelled := labelled_excerpts(self._pins, has_learned=own or other)):
+            return None
+        is_streamed = bool(self._bundled and baseline and can_stream(self.challenger) and can_stream(baseline))
+        excerpts = [replace(each, is_streamed=is_streamed) for each in labelled]
+        done = itertools.count(1)
+        owns, others = (
+            segment_excerpts(
+                self.spec(model), excerpts, self._settings, lambda _: self._on_progress(next(done), 2 * len(excerpts))
+            )
+            for model in (self.challenger, baseline)
+        )
+        self._on_progress(2 * len(excerpts), 2 * len(excerpts))
+        used = [each.masks_file(self.spec(model)) for each in excerpts for model in (self.challenger, baseline)]
+        for uri in {each.window.dataset.uri for each in excerpts}:
+            evict_unused(uri, [*used, *(measurements_file(each.segmented) for each in excerpts)])
+        frames = list(itertools.chain(*map(scored_frames, excerpts, labelled.values(), owns, others)))
+        challenger, rival = (sum(each, BoxCounts()) for each in zip(*(it.counts() for it in frames), strict=True))
+        scores = LabelScores(
+            num_frames=len(frames),
+            challenger=challenger,
+            champion=rival,
+            challenger_has_learned=own,
+            champion_has_learned=other,
+        )
+        is_held_out = not (own or other) or all(each.frame.is_held_out for each in frames)
+        evidence = self._evidence((), 0, baseline, champion)
+        return replace(evidence, labels=scores, held_out=is_held_out, is_streamed=is_streamed), frames
+
     def against(self, champion: Model) -> tuple[Evidence, list[ComparedClip]]:
         """Measure the challenger and ``baseline_for(champion)`` on ever more excerpts, until the outcome is clear.
 
@@ -122,7 +157,7 @@ class Comparison:
         """Return the predictor that ``gwm segment`` runs for a model."""
         if model is None:
             return self._default
-        return PredictorSpec(preset=preset_of_method(model.experiment.method), files=model)
+        return PredictorSpec(preset=preset_of_method(model.experiment.method), files=model, names_kinds=False)
 
     def segment(self, model: Model, count: int | None = None) -> list[Segmented]:
         """Return a model's masks of the first excerpts. Pseudo-labels of the same predictor and frames are reused."""

@@ -16,7 +16,7 @@ from typing import Literal
 from scipy.special import stdtrit
 
 from tasks.base.text import plural
-from tasks.promotion.evidence import MEASURES, Decision, Evidence, FootageKind, GateRule, MeasuredClip
+from tasks.promotion.evidence import MEASURES, Decision, Evidence, FootageKind, GateRule, LabelScores, MeasuredClip
 
 MIN_CLIPS = 5
 """Fewer held-out clips say too little about other footage to replace a trained champion."""
@@ -73,6 +73,10 @@ def _rules_out_loss(gains: Sequence[float], rule: GateRule) -> bool:
 
 def outcome_of(evidence: Evidence, rule: GateRule) -> Outcome:
     """Return worse if any kind of footage says so, and else better if new footage does, or the only kind there is."""
+    if labels := evidence.labels:
+        return (
+            "no measurable difference" if abs(labels.gain) <= rule.margin else "better" if labels.gain > 0 else "worse"
+        )
     outcomes = {kind: difference.outcome for kind, difference in _differences(evidence, rule).items()}
     if "worse" in outcomes.values():
         return "worse"
@@ -90,6 +94,8 @@ def _differences(evidence: Evidence, rule: GateRule) -> dict[FootageKind, Differ
 def decide(evidence: Evidence, rule: GateRule) -> Decision:
     """Decide whether the challenger becomes the champion, or whatever else ``Evidence.purpose`` names."""
     facts = describe(evidence, rule)
+    if evidence.labels:
+        return _decide_by_labels(evidence, evidence.labels, rule, facts)
     if evidence.purpose == "upgrade":
         harm = find_collapse(evidence, rule) or find_loss(evidence, rule)
         is_replaced = bool(harm) or outcome_of(evidence, rule) == "worse"
@@ -114,6 +120,18 @@ def decide(evidence: Evidence, rule: GateRule) -> Decision:
     return Decision(promote=outcome == "better", reason=facts)
 
 
+def _decide_by_labels(evidence: Evidence, labels: LabelScores, rule: GateRule, facts: str) -> Decision:
+    """Demand a clear gain where the kind of training changes, and no loss where a model has only had more to learn."""
+    if labels.challenger_has_learned:
+        may_tie = labels.champion_has_learned
+    else:
+        may_tie = evidence.purpose == "cameras" or not evidence.challenges_trained
+    if labels.gain > rule.margin or labels.gain < -rule.min_gain:
+        return Decision(promote=labels.gain > 0, reason=facts)
+    demand = "it only has to be no worse" if may_tie else f"it has to gain {100 * rule.margin:g} points"
+    return Decision(promote=may_tie, reason=f"{facts}; {demand}")
+
+
 def is_clear(evidence: Evidence, rule: GateRule, has_every_camera: bool = True) -> bool:
     """Return whether further clips would hardly change the outcome.
 
@@ -129,6 +147,8 @@ def is_clear(evidence: Evidence, rule: GateRule, has_every_camera: bool = True) 
 
 def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
     """Return whether a challenger is shown to be no worse: a loss is neither seen nor left possible."""
+    if evidence.labels:  # so that no label-free training continues from a rejected model that has learned from labels
+        return evidence.labels.gain >= -rule.min_gain and not evidence.labels.challenger_has_learned
     if not evidence.gains or outcome_of(evidence, rule) == "worse":
         return False
     return not (find_collapse(evidence, rule) or find_loss(evidence, rule) or _find_doubt(evidence, rule))
@@ -136,7 +156,7 @@ def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
 
 def is_better(evidence: Evidence, rule: GateRule) -> bool:
     """Return whether a challenger gains, and nothing speaks against it."""
-    return outcome_of(evidence, rule) == "better" and is_no_worse(evidence, rule)
+    return outcome_of(evidence, rule) == "better" and (bool(evidence.labels) or is_no_worse(evidence, rule))
 
 
 def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) -> str:
@@ -144,6 +164,8 @@ def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) ->
     outcome = outcome_of(evidence, rule)
     preposition = "from" if outcome == "no measurable difference" else "than"
     verdict = f"{outcome} {preposition} {baseline or evidence.baseline}{' on streams' * evidence.is_streamed}"
+    if evidence.labels:
+        return f"{verdict}: {_describe_labels(evidence.labels, evidence.held_out)}"
     if not evidence.gains:
         return f"{verdict}: no held-out frame shows a moving object, so ingest longer or other footage"
     differences = _differences(evidence, rule)
@@ -157,6 +179,14 @@ def describe(evidence: Evidence, rule: GateRule, baseline: str | None = None) ->
         label = f" of {kind}" if len(differences) > 1 else ""
         parts.append(f"{100 * difference.mean:+.2f} points ({interval}) on {where}{label}")
     return f"{verdict}: {evidence.measure} {', and '.join(parts)}"
+
+
+def _describe_labels(labels: LabelScores, is_held_out: bool) -> str:
+    scores = f"F1 {100 * labels.challenger.mean_f1:.1f} against {100 * labels.champion.mean_f1:.1f}"
+    frames = f"{plural(labels.num_frames, 'labelled frame')} with {plural(labels.challenger.num_true, 'object')}"
+    if is_held_out:
+        return f"{scores} on {frames}, which neither model was trained on"
+    return f"{scores} on {frames}. These were too few to hold any out, so the scores are those of training frames"
 
 
 def _footage_of(evidence: Evidence, kind: FootageKind, num_recordings: int) -> str:
@@ -183,6 +213,8 @@ def _find_doubt(evidence: Evidence, rule: GateRule) -> str | None:
 
 def find_loss(evidence: Evidence, rule: GateRule) -> str | None:
     """Describe a loss that is too large to risk, even if other footage or the other measure makes up for it."""
+    if evidence.labels:
+        return None
     for what, where, gains, limit in _guarded(evidence, rule):
         if gains and (loss := -fmean(gains)) > limit:
             return f"{what} falls by {100 * loss:.1f} points on {where}, over {100 * limit:g}"

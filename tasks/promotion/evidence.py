@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Literal, get_args
 
+from model.metrics.detection import BoxCounts
+
 Measure = Literal["quality", "teacher", "fit", "motion", "coherence"]
 """``fit`` is mask quality without DINOv2. ``teacher``, ``motion`` and ``coherence`` occur only in old decisions."""
 
@@ -101,6 +103,27 @@ class BenchmarkScores:
 
 
 @dataclass(frozen=True, kw_only=True)
+class LabelScores:
+    """The boxes of both models in the frames that people have labelled.
+
+    Attributes:
+        challenger_has_learned, champion_has_learned: Whether each was trained on labels. ``Evidence.held_out`` says
+            whether on others than these.
+    """
+
+    num_frames: int
+    challenger: BoxCounts
+    champion: BoxCounts
+    challenger_has_learned: bool
+    champion_has_learned: bool
+
+    @property
+    def gain(self) -> float:
+        """In F1, as a mean over several thresholds of the IoU."""
+        return self.challenger.mean_f1 - self.champion.mean_f1
+
+
+@dataclass(frozen=True, kw_only=True)
 class Evidence:
     """All inputs of a decision.
 
@@ -110,6 +133,7 @@ class Evidence:
         held_out: Whether the clips were held out of training. A small dataset has too few, so all its clips are used;
             these reveal a collapsed model, but can not rank two models, since the challenger was trained on them.
         benchmark: Scores on labelled data, which take precedence over ``clips`` for ranking.
+        labels: Scores on the dataset's labelled frames, which decide in place of ``clips``.
         degenerate: Fraction of the challenger's masks that are empty or full on any footage. If it is set,
             it alone decides whether the challenger has collapsed.
         reference: What ``clips`` are scored by.
@@ -124,6 +148,7 @@ class Evidence:
     clips: tuple[MeasuredClip, ...]
     held_out: bool = True
     benchmark: BenchmarkScores | None = None
+    labels: LabelScores | None = None
     degenerate: float | None = None
     reference: Measure = "motion"
     champion_is_teacher: bool = False
@@ -157,6 +182,8 @@ class Evidence:
     @property
     def gains(self) -> list[float]:
         """The challenger's score minus the baseline's, on each labelled sequence or else on each clip."""
+        if self.labels:
+            return [self.labels.gain]
         if labelled := self.benchmark:
             return [j - labelled.champion[name] for name, j in labelled.challenger.items() if name in labelled.champion]
         return [self.gain_of(clip) for clip in self.clips if clip.champion]
@@ -218,6 +245,10 @@ class Evidence:
             for model, measures in models.items()
             for name, value in measures.items()
         }
+        if self.labels:
+            for model, counts in (("model", self.labels.challenger), ("baseline", self.labels.champion)):
+                measures = {"f1": counts.f1(), "precision": counts.precision(), "recall": counts.recall()}
+                values |= {f"labels/{model}/{name}": value for name, value in measures.items()}
         if self.gains:
             values["gate/gain"] = fmean(self.gains)
         return values

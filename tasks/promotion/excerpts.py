@@ -28,7 +28,7 @@ from tasks.dataset.kept import known_frames
 from tasks.dataset.keyframes import split_keyframes
 from tasks.dataset.pseudo_labels import label_file, read_pseudo_labels
 from tasks.dataset.snapshot import ClipKey, DatasetPin, DatasetSnapshot
-from tasks.dataset.windows import Window, camera_of, sample_windows
+from tasks.dataset.windows import Window, camera_of, sample_windows, spread
 from tasks.prediction.clips import ReadableClip, predict_clip, stored_clip
 from tasks.prediction.live import LiveSegmenter
 from tasks.prediction.pseudo_labels import as_pseudo_label, as_stored_ids, sharing_measurements
@@ -187,12 +187,6 @@ def _in_turns(candidates: Iterable[_Candidate], key: Callable[[_Candidate], Hash
     """Return the first candidate of each key, then the second of each, and so on."""
     turns = defaultdict[Hashable, Iterator[int]](itertools.count)
     return sorted(candidates, key=lambda each: next(turns[key(each)]))
-
-
-def spread(frames: Sequence[int], count: int) -> tuple[int, ...]:
-    """Return the centres of ``count`` equal parts of ``frames``, or all frames if there are fewer."""
-    count = min(count, len(frames))
-    return tuple(frames[(2 * part + 1) * len(frames) // (2 * count)] for part in range(count))
 
 
 def _candidates(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> tuple[list[_Candidate], bool]:

@@ -106,6 +106,8 @@ def apply_gate(
     pin: DatasetPin | None,
     kind: DecisionKind,
     settings: Settings,
+    *,
+    used_labels: bool = False,
 ) -> DecisionRecord:
     """Decide on a registered version that was trained on ``pin``, and apply it. Without evidence it is promoted."""
     rule = GateRule()
@@ -121,6 +123,7 @@ def apply_gate(
         dataset=pin.uri if pin else None,
         dataset_version=pin.version if pin else None,
         dataset_content=pin.content if pin else None,
+        used_labels=used_labels,
         evidence=evidence,
         rule=rule if evidence else None,
     )

@@ -12,10 +12,11 @@ from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.evidence import Decision, Evidence, GateRule
 from tasks.promotion.upgrade import decide_as_of
 
-DecisionKind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade"]
-"""What made the decision: the rule for a name's first model, the promotion gate, a user, or another ``Purpose``."""
+DecisionKind = Literal["first model", "gate", "by hand", "rollback", "cameras", "upgrade", "kinds"]
+"""What made the decision: the rule for a name's first model, the promotion gate, a user, another ``Purpose``, or
+new kinds for the champion's objects."""
 
-FORMAT: Final = 10
+FORMAT: Final = 11
 
 
 class DecisionRecord(BaseModel):
@@ -29,12 +30,13 @@ class DecisionRecord(BaseModel):
         release: The version that made a stored decision.
         dataset: The challenger's training dataset, at ``dataset_version``; None for manual decisions.
         dataset_content: ``DatasetPin.content``. It is stored as a tag of the run.
+        used_labels: Whether the challenger was trained on that version's labels.
         evidence: The gate's inputs, judged by ``rule``; None for manual decisions.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3, 4, 5, 6, 7, 8, 9, 10] = FORMAT
+    format: Literal[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11] = FORMAT
     key: str
     kind: DecisionKind
     model: str
@@ -47,6 +49,7 @@ class DecisionRecord(BaseModel):
     dataset_version: int | None = None
     dataset_content: str | None = Field(default=None, exclude=True)
     release: str | None = Field(default=None, exclude=True)
+    used_labels: bool = False
     evidence: Evidence | None = None
     rule: GateRule | None = None
 

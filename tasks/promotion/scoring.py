@@ -21,8 +21,9 @@ from model.metrics.quality import Masks, QualityCues, RoiFeatures, agreement, ma
 from model.optical_flow.dis import DisEstimator
 from model.types import CLEAR_CHANGE
 from model.video.cues.trained import rois_around
+from tasks.dataset.windows import spread
 from tasks.promotion.evidence import MaskMeasures, MeasuredClip
-from tasks.promotion.excerpts import Excerpt, Segmented, camera_name, spread
+from tasks.promotion.excerpts import Excerpt, Segmented, camera_name
 from tasks.promotion.objects import MAX_PIXELS, ObjectScores, ObjectScoring
 from tasks.registry.model_files import load_model, load_motion_model
 from tasks.training.detector.motion import WindowMotion, read_footage

@@ -23,11 +23,13 @@ from model.masks.shapes import Image, Mask
 from model.masks.soft import roi_slices
 from model.video.cache import MeasurementCache
 from model.video.cues.trained import rois_around
+from tasks.annotations.pictures import COLOURS, errors_picture
 from tasks.base.errors import ConfigError, InputError, StorageError
 from tasks.base.progress import OnProgress, no_progress
 from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.snapshot import DatasetSnapshot
+from tasks.promotion.annotated import ScoredFrame
 from tasks.promotion.compare import ComparedClip, Comparison, Model
 from tasks.promotion.decide import Outcome, describe, find_collapse, find_loss, is_better, outcome_of
 from tasks.promotion.evidence import BenchmarkScores, Evidence, GateRule
@@ -47,7 +49,7 @@ from tasks.visualisation.pictures import objects_overlay, overlay
 logger = logging.getLogger(__name__)
 
 _RECORD = "verdict"
-_FORMAT = 4
+_FORMAT = 5
 _PAGE = "training.html"
 _FRAMES_TAG = "gwm.dataset_frames"
 _GAIN_TAG = "gwm.gain_over_baseline"
@@ -88,7 +90,7 @@ class Verdict:
 
 
 class Row(NamedTuple):
-    """Three pictures of a frame as data URIs, and the gain of its clip in points."""
+    """Pictures of a frame as data URIs, and the gain of its clip in points."""
 
     title: str
     pictures: list[str]
@@ -135,13 +137,14 @@ def judge_training(
         known = _known_to(champion, datasets[0], settings)
         comparison = Comparison(model, plan, pins, settings, on_progress, is_decisive=is_decisive, known=known)
         current = read_model_files(str(resolve_model(champion, settings))) if champion else None
-        evidence, clips = comparison.against(current)
+        labelled = None if benchmark else comparison.by_labels(current)
+        evidence, clips = (labelled[0], []) if labelled else comparison.against(current)
         baseline = comparison.baseline_for(current)
         head = plan.bundled() if plan.producer and not baseline else None
         verdict = _conclude(replace(evidence, benchmark=benchmark), (run.root / _PAGE).uri)
         num_frames = sum(each.num_frames for each in datasets)
         verdict = replace(verdict, champion=champion, num_frames=num_frames)
-        _write_page(verdict, result, settings, comparison, clips, baseline, head)
+        _write_page(verdict, result, settings, comparison, clips, labelled[1] if labelled else [], baseline, head)
         run.write(_RECORD, {**TypeAdapter(Verdict).dump_python(verdict, mode="json"), "format": _FORMAT})
     if result.run_id is not None:
         _upload(verdict, result.run_id, settings)
@@ -181,6 +184,7 @@ def _write_page(
     settings: Settings,
     comparison: Comparison,
     clips: list[ComparedClip],
+    labelled: Sequence[ScoredFrame],
     baseline: Model,
     head: Model,
 ) -> None:
@@ -200,6 +204,9 @@ def _write_page(
         has_head=bool(result.choice or head),
         min_gain=100 * GateRule().min_gain,
         videos=video_rows(clips, verdict.evidence),
+        labelled=labelled_rows(labelled),
+        error_colours=COLOURS,
+        num_labelled_frames=comparison.challenger.experiment.labels.num_frames,
         single_images=single_image_rows(comparison, clips, baseline or head),
         before_training="the bundled head" if head else verdict.evidence.baseline,
         colours={"added": ADDED, "removed": REMOVED},
@@ -257,6 +264,18 @@ def video_rows(clips: Sequence[ComparedClip], evidence: Evidence) -> list[Row]:
         before, after = (each.ids[clip.excerpt.tracked.index(frame)] for each in (clip.baseline, clip.challenger))
         pictures = _pictures(clip.excerpt.read_images([frame])[0], before, after)
         rows.append(Row(_title(clip, frame), pictures, 100 * evidence.gain_of(clip.measured)))
+    return rows
+
+
+def labelled_rows(frames: Sequence[ScoredFrame]) -> list[Row]:
+    """Show the errors of both models in the labelled frames where the new one has most."""
+    rows = []
+    for each in sorted(frames, key=lambda each: -each.counts()[0].num_errors())[:_MAX_SINGLE_IMAGES]:
+        (image,) = each.excerpt.read_images([each.frame.index])
+        own, other = each.counts()
+        pictures = (errors_picture(image, each.frame.objects, ids) for ids in (each.baseline, each.challenger))
+        uris = [jpeg_data_uri(picture, height=len(picture)) for picture in pictures]
+        rows.append(Row(str(each.frame), uris, 100 * (own.mean_f1 - other.mean_f1)))
     return rows
 
 

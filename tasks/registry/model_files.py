@@ -32,6 +32,7 @@ from model.foreground.choose import SegmentRoles
 from model.methods import build_method
 from model.methods.base import Method
 from model.methods.things import Things
+from model.video.kinds import KindPrototypes
 from model.weights import fit_state_dict
 from tasks.base.documents import load_json
 from tasks.base.errors import GwmError, ModelNotFoundError, NewerReleaseError, WeightsError, printable
@@ -111,6 +112,7 @@ class _Description(BaseModel):
     provenance: Provenance
     weights_sha256: str
     segment_roles: SegmentRoles | None = None
+    kinds: KindPrototypes | None = None
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -120,6 +122,7 @@ class LoadedModel:
     Attributes:
         weights_sha256: Hash of ``model.safetensors``, which identifies the model in reports.
         roles: Which segments are foreground, if known.
+        kinds: Of the objects, if labels have named any.
     """
 
     method: Method
@@ -128,6 +131,12 @@ class LoadedModel:
     weights_sha256: str
     uri: str
     roles: SegmentRoles | None = None
+    kinds: KindPrototypes | None = None
+
+    @property
+    def num_labelled_frames(self) -> int:
+        """How many frames with a user's labels it has learned from; 0 if it is label-free."""
+        return max(self.experiment.labels.num_frames, self.kinds.num_frames if self.kinds else 0)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -152,6 +161,11 @@ class ModelFiles:
     def roles(self) -> SegmentRoles | None:
         """Which segments are foreground, if known."""
         return _Description.model_validate(self.description).segment_roles
+
+    @property
+    def kinds(self) -> KindPrototypes | None:
+        """Of the objects, if labels have named any."""
+        return _Description.model_validate(self.description).kinds
 
 
 def save_model(
@@ -208,11 +222,15 @@ def same_architecture(first: ExperimentConfig, second: ExperimentConfig) -> bool
     return first.method.name == second.method.name and shapes(first) == shapes(second)
 
 
-def publish_copy(source: Location, target: Location, roles: SegmentRoles | None) -> None:
-    """Copy the model in ``source`` to ``target``, adding the roles of its segments if they are known."""
+def publish_copy(
+    source: Location, target: Location, roles: SegmentRoles | None, kinds: KindPrototypes | None = None
+) -> None:
+    """Copy the model in ``source`` to ``target``, adding the roles of its segments and its kinds if they are known."""
     description = read_description(source)
     if roles is not None:
         description[_ROLES] = asdict(roles)
+    if kinds is not None:
+        description["kinds"] = asdict(kinds)
     (target / WEIGHTS_FILE).write_bytes((source / WEIGHTS_FILE).read_bytes())
     (target / DESCRIPTION_FILE).write_bytes(json.dumps(description, indent=2).encode())
 
@@ -281,6 +299,7 @@ def load_model(source: ModelFiles | Location | str | None, *, device: str | torc
         weights_sha256=files.weights_sha256,
         uri=files.folder.uri,
         roles=files.roles,
+        kinds=files.kinds,
     )
 
 

@@ -21,6 +21,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
@@ -28,6 +29,7 @@ from safetensors.torch import load as load_safetensors
 from safetensors.torch import save as save_safetensors
 
 from model.methods.realtime import RealtimeConfig
+from model.video.kinds import KindPrototypes
 from tasks.base.errors import ModelNotFoundError, StorageError
 from tasks.base.settings import Settings
 from tasks.experiment.config import ExperimentConfig
@@ -44,7 +46,7 @@ from tasks.registry.model_files import (
     verify_model,
 )
 from tasks.registry.pyfunc import log_model
-from tasks.registry.runs import ARTIFACT_NAME, find_or_create_run, mlflow_client, mlflow_errors
+from tasks.registry.runs import ARTIFACT_NAME, find_or_create_run, mlflow_client, mlflow_errors, open_run
 from tasks.registry.upgrade import lists_gwm, make_safe
 from tasks.registry.versions import (
     CHAMPION,
@@ -150,6 +152,19 @@ def register_no_model(settings: Settings, *, name: str, realtime: bool = False) 
     log_model(run, location(_cached_files(files, settings)))
     run.set_status("FINISHED")
     return register_model(settings, name=name, run_id=run.run_id)
+
+
+def register_with_kinds(settings: Settings, model: RegisteredModel, kinds: KindPrototypes) -> RegisteredModel:
+    """Register a copy of a version with these kinds, in a run with the tags of the original's; idempotent."""
+    original = read_model_files(str(resolve_model(model.reference, settings)))
+    description = json.dumps({**original.description, "kinds": asdict(kinds)}, indent=2).encode()
+    tags = open_run(settings, model.run_id).tags() if model.run_id else {}
+    kept = {key: value for key, value in tags.items() if key.startswith("gwm.dataset") or key == NO_MODEL_TAG}
+    identity = f"kinds-{hashlib.sha256(description + model.reference.encode()).hexdigest()[:12]}"
+    run = find_or_create_run(settings, identity, tags=kept | {"gwm.copy_of": model.reference}, params={})
+    log_model(run, location(_cached_files({WEIGHTS_FILE: original.weights, DESCRIPTION_FILE: description}, settings)))
+    run.set_status("FINISHED")
+    return register_model(settings, name=model.name, run_id=run.run_id)
 
 
 def absolute_reference(reference: str) -> str:

@@ -37,12 +37,12 @@ from tasks.review.corrections import (
     edited_frames,
     edits_to_propagate,
     named_ids,
-    object_confidences,
     object_names,
     read_corrections,
     removed_objects,
     review_record,
     unused_id,
+    with_split_parts,
 )
 from tasks.review.predicted import (
     PREDICTED_FOLDER,
@@ -260,12 +260,14 @@ class ClipReview:
             corrections = self.corrections
             effects = dict(self._effects)
         prediction = self._prediction
+        kinds = {each.id: (each.kind, each.kind_confidence or 0.0) for each in prediction.objects if each.kind}
         clip = CorrectedClip(
             num_frames=self.num_frames,
             size=self.size,
             ids=lambda frame: apply_corrections(self.predicted_ids(frame), frame, corrections, effects),
             names=object_names(corrections),
-            confidence=object_confidences({each.id: each.confidence for each in prediction.objects}, corrections),
+            confidence=with_split_parts({each.id: each.confidence for each in prediction.objects}, corrections),
+            kinds=with_split_parts(kinds, corrections),
             record=review_record(corrections) if corrections else None,
             doubt=None if corrections else prediction.doubt,
         )

@@ -13,7 +13,7 @@ import zipfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeVar
 
 import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
@@ -24,6 +24,8 @@ from model.masks.shapes import Ids, Mask, Pixel, component_at
 from tasks.base.documents import load_json
 from tasks.base.errors import InputError
 from tasks.base.release import stamped, unstamped
+
+_Fact = TypeVar("_Fact")
 
 ObjectId = Annotated[int, Field(ge=1, le=MAX_ID)]
 ObjectOrBackground = Annotated[int, Field(ge=0, le=MAX_ID)]
@@ -305,15 +307,13 @@ def object_names(corrections: Sequence[Correction]) -> dict[int, str]:
     return {object_id: name for object_id, name in names.items() if name}
 
 
-def object_confidences(
-    predicted: Mapping[int, float | None], corrections: Sequence[Correction]
-) -> dict[int, float | None]:
-    """Return the confidence of the predicted objects, and of the parts that were split off them."""
-    confidences = dict(predicted)
+def with_split_parts(predicted: Mapping[int, _Fact], corrections: Sequence[Correction]) -> dict[int, _Fact]:
+    """Return a fact about each predicted object, such as its confidence, also for the parts that were split off it."""
+    facts = dict(predicted)
     for each in corrections:
-        if isinstance(each, Split) and each.object in confidences:
-            confidences[each.into] = confidences[each.object]
-    return confidences
+        if isinstance(each, Split) and each.object in facts:
+            facts[each.into] = facts[each.object]
+    return facts
 
 
 def named_ids(correction: Correction) -> list[int]:

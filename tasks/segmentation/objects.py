@@ -48,6 +48,7 @@ class FoundObject:
         mean_share: Mean area in those frames, as a fraction of the frame.
         confidence: In 0..1, that the track is a single object; None if there is no estimate.
         name: A name given during review.
+        kind, kind_confidence: Its class or ``unknown``, and the confidence in that; None unless the model knows kinds.
     """
 
     id: int
@@ -57,6 +58,8 @@ class FoundObject:
     mean_share: float
     confidence: float | None = None
     name: str | None = None
+    kind: str | None = None
+    kind_confidence: float | None = None
 
     @property
     def colour(self) -> tuple[int, int, int]:
@@ -76,8 +79,11 @@ class ObjectTally:
             first, _, count, total = self._seen.get(number, (frame, frame, 0, 0.0))
             self._seen[number] = first, frame, count + 1, total + extent.area / num_pixels
 
-    def objects(self, confidence: Mapping[int, float | None]) -> tuple[FoundObject, ...]:
+    def objects(
+        self, confidence: Mapping[int, float | None], kinds: Mapping[int, tuple[str, float]] | None = None
+    ) -> tuple[FoundObject, ...]:
         """Return the objects seen so far, sorted by id."""
+        named = kinds or {}
         return tuple(
             FoundObject(
                 id=number,
@@ -86,6 +92,8 @@ class ObjectTally:
                 num_frames=count,
                 mean_share=total / count,
                 confidence=confidence.get(number),
+                kind=named[number][0] if number in named else None,
+                kind_confidence=named[number][1] if number in named else None,
             )
             for number, (first, last, count, total) in sorted(self._seen.items())
         )

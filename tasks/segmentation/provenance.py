@@ -53,18 +53,20 @@ class MaskProvenance(BaseModel):
     """Everything that the masks of a clip were made from.
 
     Attributes:
-        format: 2 for corrected masks, so that releases without corrections refuse them; 3 with ``supervised_model``.
+        format: 2 for corrected masks, so that releases without corrections refuse them; 3 with ``supervised_model``;
+            4 with ``labelled_frames``.
         source_sha256: Hash of the footage, which is also its ``video_id`` in a dataset.
         adapted_steps: Training steps on this clip before it was segmented.
         crf: Settings of the dense CRF.
         supervised_model: The network that made the masks, if it was trained on human masks.
+        labelled_frames: How many frames with a user's labels the model has learned from, if any.
         corrected: Whether the masks were corrected manually.
         frame: The frame index; set only in the chunk of a mask.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1, 2, 3] = 1
+    format: Literal[1, 2, 3, 4] = 1
     project_version: str
     clip: str
     source: _Uri
@@ -73,6 +75,7 @@ class MaskProvenance(BaseModel):
     adapted_steps: int | None = None
     crf: str | None = None
     supervised_model: str | None = None
+    labelled_frames: int | None = None
     corrected: Literal[True] | None = None
     frame: int | None = None
 
@@ -94,7 +97,7 @@ def provenance_of(item: FootageItem, source_sha256: str, loaded: LoadedPredictor
     model = loaded.model
     preset = loaded.spec.preset
     return MaskProvenance(
-        format=3 if preset.supervised_model else 1,
+        format=4 if model.num_labelled_frames else 3 if preset.supervised_model else 1,
         project_version=code_version(),
         clip=item.clip,
         source=item.uri,
@@ -108,6 +111,7 @@ def provenance_of(item: FootageItem, source_sha256: str, loaded: LoadedPredictor
         ),
         crf=preset.crf,
         supervised_model=preset.supervised_model,
+        labelled_frames=model.num_labelled_frames or None,
     )
 
 
@@ -134,7 +138,7 @@ def parse_provenance(text: str | bytes, name: str) -> MaskProvenance:
         first = error.errors()[0]
         if any(item["loc"] == ("format",) for item in error.errors()):
             record = json.loads(text)
-            refuse_newer(record["format"], 3, f"the provenance in {name}", record.get("project_version"))
+            refuse_newer(record["format"], 4, f"the provenance in {name}", record.get("project_version"))
         raise InputError(
             f"{name}: its provenance can not be understood ({'.'.join(map(str, first['loc']))}: {first['msg']}); "
             "expected what gwm segment writes, of this release or an earlier one"

@@ -31,6 +31,7 @@ from tasks.training.data.loader import KeyframeReader, PairReader
 from tasks.training.data.selection import labelled_windows
 from tasks.training.data.sources import open_pairs
 from tasks.training.data.teachers import TEACHERS, producer_key, teacher_key
+from tasks.training.detector.annotated import training_labels
 from tasks.training.detector.labels import Teachers
 from tasks.training.detector.rounds import NO_OBJECTS, DetectorRounds, has_labels
 from tasks.weights.bundled import DETECTOR_NETWORK, GWM_MODEL
@@ -39,6 +40,8 @@ Pins = Sequence[DatasetPin]
 
 _MIN_KEYFRAMES = 30  # about ten seconds
 _LOGIT_SCALE = 0.25  # of the bundled head at the start of a training
+_LABELLED_STEPS = 400
+_STEPS_PER_LABELLED_FRAME = 10
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 
 
@@ -89,10 +92,16 @@ class TrainingPlan:
         return sum(len(split_keyframes(each)[0]) for each in self.windows(pins).training) if self.splits else 0
 
     def num_steps(self, pins: Pins) -> int:
-        """Return the experiment's steps, or more if they grow with the footage. A larger batch needs fewer."""
+        """Return the experiment's steps, or more if they grow with the footage. A larger batch needs fewer.
+
+        A few labelled frames are learned in fewer steps.
+        """
         num_samples = _REFERENCE_BATCH * self.experiment.teacher.steps_per_keyframe * self.num_keyframes(pins)
         grown = round(num_samples / self.experiment.optimisation.global_batch_size)
-        return max(self.experiment.optimisation.num_steps, grown)
+        least = self.experiment.optimisation.num_steps
+        if (labels := self.experiment.labels).fraction:
+            least = min(least, _LABELLED_STEPS + _STEPS_PER_LABELLED_FRAME * labels.num_frames)
+        return max(least, grown)
 
     def mask_terms(self, method: Method) -> list[MaskTerm]:
         """Return the terms that are added to the method's own loss; raises ConfigError if there is no loss at all."""
@@ -120,9 +129,19 @@ def plan_training(
         pairs=lambda pins: open_pairs(pins, experiment.data),
         warning=lambda pins: _flow_warning(experiment, pins),
     )
+    if experiment.labels.fraction and not learns_from_labels(experiment):
+        raise ConfigError(
+            f"labels.fraction={experiment.labels.fraction:g}: expected 0, because only the presets detector and "
+            "realtime learn from labels"
+        )
     if experiment.teacher.mask_weight:
         plan = _on_keyframes(plan)
     return _BY_METHOD.get(experiment.method.name, lambda plan, _: plan)(plan, experiment.method)
+
+
+def learns_from_labels(experiment: ExperimentConfig) -> bool:
+    """Return whether a training can use the frames that people have labelled."""
+    return isinstance(experiment.method, DetectorConfig)
 
 
 def _on_keyframes(plan: TrainingPlan) -> TrainingPlan:
@@ -155,7 +174,8 @@ def _detector(plan: TrainingPlan, config: DetectorConfig) -> TrainingPlan:
 
     def rounds(pins: Pins, method: Method) -> DetectorRounds:
         assert isinstance(method, Detector)
-        return DetectorRounds(method, plan.windows(pins), teachers)
+        fraction = plan.experiment.labels.fraction
+        return DetectorRounds(method, plan.windows(pins), teachers, training_labels(pins) if fraction else {}, fraction)
 
     def obstacle(pins: Pins) -> str | None:
         return None if has_labels(plan.windows(pins), teachers, config) else NO_OBJECTS

@@ -68,10 +68,17 @@ def object_colour(number: int) -> tuple[int, int, int]:
     return _OVERLAY_COLOURS[(number - 1) % len(_OVERLAY_COLOURS)]
 
 
-def objects_overlay(frame: Image, ids: Ids, *, numbered: bool, extents: Mapping[int, Extent] | None = None) -> Image:
+def objects_overlay(
+    frame: Image,
+    ids: Ids,
+    *,
+    numbered: bool,
+    extents: Mapping[int, Extent] | None = None,
+    kinds: Mapping[int, tuple[str, float]] | None = None,
+) -> Image:
     """Draw each object of the label map ``ids`` [H, W] in its own colour, and with its id if ``numbered``.
 
-    A caller that has ``object_extents(ids)`` passes them as ``extents``.
+    A caller that has ``object_extents(ids)`` passes them as ``extents``. ``kinds`` are written after the ids.
     """
     picture = frame.copy()
     outline = _outline_width(frame)
@@ -79,8 +86,9 @@ def objects_overlay(frame: Image, ids: Ids, *, numbered: bool, extents: Mapping[
     for number, extent in extents.items():
         box = extent.box(outline)
         _mark(picture[box], (ids[box] == number).view(np.uint8), object_colour(number), _OPACITY, outline)
-    for number, extent in extents.items() if numbered else ():
-        _write_number(picture, (ids[extent.box()] == number).view(np.uint8), extent, number)
+    for number, extent in extents.items() if numbered or kinds else ():
+        text = f"{number} {kinds[number][0]}" if kinds and number in kinds else str(number)
+        _write_number(picture, (ids[extent.box()] == number).view(np.uint8), extent, text)
     return picture
 
 
@@ -88,7 +96,7 @@ def _outline_width(frame: Image) -> int:
     return max(1, round(min(frame.shape[:2]) / 240))
 
 
-def _write_number(picture: Image, mask: NDArray[np.uint8], extent: Extent, number: int) -> None:
+def _write_number(picture: Image, mask: NDArray[np.uint8], extent: Extent, text: str) -> None:
     """Draw an id at the point of the mask, cropped to ``extent``, that is farthest from its boundary."""
     height = max(8, round(_LABEL_HEIGHT * min(picture.shape[:2])))
     step = 1 + min(mask.shape) // _LABEL_GRID  # a large object is searched on a coarser grid
@@ -98,10 +106,10 @@ def _write_number(picture: Image, mask: NDArray[np.uint8], extent: Extent, numbe
     font = cv2.FONT_HERSHEY_SIMPLEX
     thickness = max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
-    (width, _), _ = cv2.getTextSize(str(number), font, scale, thickness)
+    (width, _), _ = cv2.getTextSize(text, font, scale, thickness)
     place = (extent.left + column - width // 2, extent.top + row + height // 2)
     for colour, stroke in (((0, 0, 0), 3 * thickness), ((255, 255, 255), thickness)):
-        cv2.putText(picture, str(number), place, font, scale, colour, stroke, cv2.LINE_AA)
+        cv2.putText(picture, text, place, font, scale, colour, stroke, cv2.LINE_AA)
 
 
 def overlay(

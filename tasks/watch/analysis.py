@@ -6,12 +6,13 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import cv2
 import numpy as np
 
+from model.masks.boxes import boxes_of
 from model.masks.regions import Region, components
 from model.masks.resize import downscale
 from model.masks.shapes import Image
@@ -23,6 +24,7 @@ from tasks.base.errors import GwmError
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.channel import Packet, PacketFormat
 from tasks.decoding.feed_session import FeedFrame, mux_clip
+from tasks.prediction.networks import kind_classifier
 from tasks.visualisation.pictures import jpeg_bytes, object_colour
 from tasks.watch.models import WatchModel, bundled_model
 from tasks.watch.policies import SAMPLE_SECONDS, sample_path
@@ -60,6 +62,8 @@ class Outputs:
     limits: DecodeLimits
     has_media: bool
     record_minutes: float = 0.0
+    only: tuple[str, ...] = ()
+    """The kinds whose events are reported, while the model knows kinds; empty reports all."""
 
 
 @dataclass(eq=False)
@@ -70,6 +74,8 @@ class _OpenEvent:
     is_cut: bool = False
     has_ended: bool = False
     is_partial: bool = False
+    is_announced: bool = False
+    crops: list[Image] = field(default_factory=list)
 
     @property
     def clip_end(self) -> float:
@@ -176,8 +182,9 @@ class Analysis:
                 self._best[number] = frame.image, found.objects[number], size
         for track in started:
             start = max(track.first.seconds - _ROLL_SECONDS, moment.seconds - _MAX_LEAD_SECONDS)
-            self._events.append(_OpenEvent(track, start))
-            self._report(self._event_report(self._events[-1]))
+            self._events.append(event := _OpenEvent(track, start))
+            if report := self._event_report(event):
+                self._report(report)
         self._advance_events(ended, moment.seconds)
         if self._outputs.record_minutes:
             self._sample(moment)
@@ -242,13 +249,25 @@ class Analysis:
                     self._submit(partial(self._attach_clip, event, self._buffer.cut(event.clip_start, event.clip_end)))
             if event.has_ended and event.is_cut:
                 self._events.remove(event)
-                self._submit(partial(self._send_with_clip, event, self._event_report(event)))
+                if report := self._event_report(event):
+                    self._submit(partial(self._send_with_clip, event, report))
         needed = self._detector.tracks.keys() | {event.track.number for event in self._events}
         self._best = {number: best for number, best in self._best.items() if number in needed}
 
-    def _event_report(self, event: _OpenEvent) -> EventReport:
-        picture = _thumbnail(*self._best[event.track.number]) if self._outputs.has_media else None
+    def _event_report(self, event: _OpenEvent) -> EventReport | None:
+        """Return the report of a start or an end; None if it is of an unwanted kind, and has not been announced."""
+        image, region, size = self._best[event.track.number]
         record = event.track.event(self._camera.name, self.model.name, has_ended=event.has_ended)
+        if classifier := kind_classifier(self._ordered.kinds):
+            crop = classifier.crop(image, boxes_of([region])[0], size)
+            event.crops = [*(each for each in event.crops if each.shape == crop.shape), crop]
+            kind = classifier.classify({0: event.crops})[0]
+            record = replace(record, kind=kind.name, kind_confidence=kind.confidence)
+            only = {name.casefold() for name in self._outputs.only}
+            if only and kind.name.casefold() not in only and not event.is_announced:
+                return None
+        event.is_announced = True
+        picture = _thumbnail(image, region, size) if self._outputs.has_media else None
         return EventReport(record, picture, None, event.is_partial)
 
     def _attach_clip(self, event: _OpenEvent, cut: _Cut) -> None:

@@ -13,6 +13,7 @@ from model.methods.realtime import RealtimeModel
 from model.networks.foreground_network import ForegroundNetwork, InstanceNetwork
 from model.video.chunk import Networks
 from model.video.familiarity import FieldMonitor
+from model.video.kinds import KindPrototypes
 from tasks.base.errors import GwmError, InputError, WeightsError
 from tasks.base.settings import Settings
 from tasks.prediction.networks import bundled_foreground, bundled_instances, instances_of
@@ -22,6 +23,7 @@ from tasks.registry.registry import resolve_model
 from tasks.registry.versions import CHAMPION, find_alias, is_no_model
 from tasks.weights.bundled import FOLLOWING_NETWORK, GWM_MODEL
 from tasks.weights.catalogue import DINOV2_WEIGHTS
+from tasks.weights.features import load_dinov2
 from tasks.weights.fetch import fetch_weights
 
 BUNDLED = "realtime"
@@ -41,6 +43,7 @@ class WatchModel:
     max_pixels: int | None = None
     detector: Detector | None = None
     """A trained detector, which runs in place of all the other networks."""
+    kinds: KindPrototypes | None = None
 
     def field_monitor(self) -> FieldMonitor | None:
         """Return a new monitor for one camera; None if the model suits every scene."""
@@ -75,9 +78,15 @@ def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
     """Load a model; None is the bundled one. Raises InputError if it cannot run on a stream."""
     if reference is None or reference == BUNDLED:
         return bundled_model()
-    method = load_model(str(resolve_model(reference, settings))).method
+    model = load_model(str(resolve_model(reference, settings)))
+    method = model.method
+    if model.kinds:
+        load_dinov2()  # fails now, and not in a camera's thread
     if isinstance(method, Detector):
-        return WatchModel(name=reference, network=method.network, max_pixels=int(method.max_pixels), detector=method)
+        max_pixels = int(method.max_pixels)
+        return WatchModel(
+            name=reference, network=method.network, max_pixels=max_pixels, detector=method, kinds=model.kinds
+        )
     if not isinstance(method, RealtimeModel):
         raise InputError(
             f"{reference} cannot run on a live stream: expected a model that this release has trained with "
@@ -90,6 +99,7 @@ def load_watch_model(reference: str | None, settings: Settings) -> WatchModel:
         faint=network if method.config.sees_faint else None,
         instances=instances_of(method),
         max_pixels=method.config.max_pixels,
+        kinds=model.kinds,
     )
 
 

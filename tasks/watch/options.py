@@ -22,6 +22,7 @@ class WatchOptions:
         keep_bytes: The most that the clips may take; None limits only those of live cameras, to 10 GB.
         footage: Where training samples go; None records none.
         record_minutes: Of such samples, per camera and day.
+        only: The kinds whose events are reported; empty reports all.
     """
 
     out: Path | None = None
@@ -29,6 +30,7 @@ class WatchOptions:
     keep_bytes: int | None = None
     footage: Location | None = None
     record_minutes: float = 10.0
+    only: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if not 1 / 3 <= self.record_minutes <= 480:
@@ -44,6 +46,7 @@ class WatchOptions:
         keep: str | None,
         record: bool,
         record_minutes: float = 10.0,
+        only: tuple[str, ...] = (),
     ) -> WatchOptions:
         """Build the options from a user's values. Samples go to the folder that ``gwm up`` ingests. Raises GwmError."""
         return cls(
@@ -52,4 +55,5 @@ class WatchOptions:
             keep_bytes=None if keep is None else parse_size(keep),
             footage=location(os.environ.get("GWM_FOOTAGE") or settings.home_path / "footage") if record else None,
             record_minutes=record_minutes,
+            only=only,
         )

@@ -55,6 +55,8 @@ class Event:
         recording: For a recording, a fingerprint of that file's content.
         time_source: For a recording, where its time comes from: ``path``, ``metadata`` (the creation time),
             ``sequence`` (the end of the previous file) or ``modified`` (the modification time, which is a guess).
+        kind: The class of the object or ``unknown``; None unless the model knows kinds. It may change by the end.
+        kind_confidence: From 0 to 1, likewise.
     """
 
     id: str
@@ -74,6 +76,8 @@ class Event:
     clip: str | None = None
     recording: str | None = None
     time_source: TimeSource | None = None
+    kind: str | None = None
+    kind_confidence: float | None = None
 
     def to_json(self) -> str:
         """Return the event as a line of ``events.jsonl``, without the line break."""
@@ -161,6 +165,7 @@ Report = StatusReport | EventReport | FileReport | SampleReport | str
 def record_line(record: Event | Gap) -> str:
     """Return a record as JSON with its format, and with times in ISO 8601."""
     values = {"format": FORMAT, **asdict(record)}
+    values = {key: value for key, value in values.items() if values.get("kind") or not key.startswith("kind")}
     return json.dumps(values, separators=(",", ":"), default=lambda time: time.isoformat(timespec="milliseconds"))
 
 

@@ -14,8 +14,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from tasks.base.errors import FootageError, ServiceError, StorageError, printable
+from tasks.base.options import ObjectOptions
 from tasks.base.settings import Settings
 from tasks.compute.allocation import num_cpus
+from tasks.prediction.spec import wanted_kinds
 from tasks.storage.location import location, prove_writable
 from tasks.watch.analysis import Outputs
 from tasks.watch.camera import Orders
@@ -80,6 +82,8 @@ class Watcher:
             if self._options.footage:
                 prove_writable(self._options.footage)
             self._follower = ModelFollower(self._options.model, self._settings, self._notices.say)
+            if not self._follower.follows_alias:
+                wanted_kinds(ObjectOptions(only=self._options.only), self._follower.model.kinds)
             if self._options.out:
                 self._open_store(self._options.out, stack)
             for camera in self.cameras.values():
@@ -173,7 +177,8 @@ class Watcher:
             nodes = [node for node in running_nodes(settings.model_copy(update={"device": "cpu"})) if node.get("CPU")]
             here, actors = assign_cameras(cameras, num_cpus=num_cpus(), num_nodes=len(nodes))
         minutes = options.record_minutes if options.footage else 0.0
-        outputs = Outputs(limits=settings.decode, has_media=options.out is not None, record_minutes=minutes)
+        has_media = options.out is not None
+        outputs = Outputs(limits=settings.decode, has_media=has_media, record_minutes=minutes, only=options.only)
         groups: list[CameraGroup | RemoteGroup] = [RemoteGroup(each, outputs) for each in actors]
         if here and all(camera.recordings for camera in here):  # each decoder thread would delay a live frame by one
             threads = max(settings.decode.threads, min(_MAX_DECODER_THREADS, num_cpus() // len(here)))

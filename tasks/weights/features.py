@@ -12,6 +12,7 @@ from torch import Tensor
 
 from model.foreground.merging import FEATURE_NAMES as FEATURE_NAMES
 from model.foreground.merging import FeatureSource, feature_source
+from model.networks.frozen_vit import PatchFeatures
 from model.networks.pretrained import convert_backbone
 from model.sam2.network import Sam2
 from model.weights import load_state_dict
@@ -19,7 +20,7 @@ from tasks.base.credentials import conceal
 from tasks.base.errors import WeightsError
 from tasks.base.settings import Settings
 from tasks.compute.allocation import select_device
-from tasks.weights.catalogue import SAM2_WEIGHTS
+from tasks.weights.catalogue import DINOV2_WEIGHTS, SAM2_WEIGHTS
 from tasks.weights.fetch import OnBytes, fetch_weights
 
 _DINO_NETWORKS = ("dino-vit-s8", "dino-vit-b8")  # GWM uses the first for videos and the second for images
@@ -90,6 +91,14 @@ def fetch_backbone(
 ) -> Mapping[str, Tensor]:
     """Return the state dict of a pretrained backbone; implements ``model.methods.base.FetchBackbone``."""
     return load_backbone(reference, sha256, networks=tuple(networks), cache=cache).state
+
+
+@lru_cache(1)
+def load_dinov2(device: str = "cpu") -> PatchFeatures:
+    """Return the DINOv2 by which kinds are told apart. Raises WeightsError if it is switched off or unavailable."""
+    if Settings().features == "none":
+        raise WeightsError("GWM_FEATURES=none: the kinds of objects are told apart by DINOv2, so set it to auto")
+    return PatchFeatures.from_state(load_backbone(DINOV2_WEIGHTS).state, DINOV2_WEIGHTS).to(device)
 
 
 @lru_cache(1)

@@ -139,6 +139,10 @@ class ClipIdentities:
         self._embeddings |= {int(id_of_local[n]): vector for n, vector in tracks.embeddings.items() if id_of_local[n]}
         return {int(id_of_local[n]): value for n, value in tracks.confidence.items() if id_of_local[n]}
 
+    def clip_id(self, local: int) -> int:
+        """Return the id in the clip of a track of the latest chunk; 0 if it was removed."""
+        return int(self._id_of_local[local]) if local < len(self._id_of_local) else 0
+
     @property
     def is_kept(self) -> Bool[np.ndarray, " n"]:
         """Whether each local id of the latest chunk has become an object of the clip."""

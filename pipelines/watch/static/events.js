@@ -4,7 +4,7 @@ import { $, element, plural } from "./common.js";
 
 const clock = (time) => time.slice(11, 19);
 const seconds = (event) => `${((Date.parse(event.end) - Date.parse(event.start)) / 1000).toFixed(1)} s`;
-const tags = (event) => [...new Set([...event.zones, ...event.crossings.map((each) => `${each.line} ${each.direction}`)])].join(", ");
+const tags = (event) => [...new Set([...event.kind ? [event.kind] : [], ...event.zones, ...event.crossings.map((each) => `${each.line} ${each.direction}`)])].join(", ");
 const guess = (event) => (event.time_source === "modified" ? "time guessed from the file's date" : "");
 const total = (counts) => counts.reduce((sum, count) => sum + count.number, 0);
 const inHour = (counts, hour) => counts.filter((count) => Date.parse(count.hour) === Date.parse(hour));

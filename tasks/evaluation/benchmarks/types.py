@@ -149,11 +149,13 @@ class ObjectSummary:
         rows: One row per annotated object, or per sequence if the measures are not defined for single objects.
         averages: By measure, with 1 as the best; the first is the headline.
         notes: How the annotations depart from the benchmark's conventions, and how they were scored.
+        errors: Pictures of misses and false finds as data URIs, by their title.
     """
 
     rows: list[dict[str, Any]]
     averages: dict[str, float]
     notes: tuple[str, ...] = ()
+    errors: Mapping[str, str] = field(default_factory=dict)
 
 
 def crop_central_square(pixels: NDArray[Any]) -> NDArray[Any]:

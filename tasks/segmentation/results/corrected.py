@@ -40,6 +40,7 @@ class CorrectedClip:
         record: Stored in ``result.json`` under ``review``. None if all corrections were undone, which makes the result
             a prediction again.
         confidence: Of the objects that come from the prediction, by id. All others were added by hand.
+        kinds: Of the objects that come from the prediction, by id. A name replaces the kind.
         doubt: The warning of the result.
     """
 
@@ -49,6 +50,7 @@ class CorrectedClip:
     names: Mapping[int, str]
     record: Mapping[str, Any] | None
     confidence: Mapping[int, float | None] = field(default_factory=dict)
+    kinds: Mapping[int, tuple[str, float]] = field(default_factory=dict)
     doubt: str | None = None
 
 
@@ -122,6 +124,7 @@ def _draw(
     """Yield every frame with its corrected objects."""
     pieces = dict(before.pieces) if before else {0: Grouping(segments=(1,), rule="method", score=0.0)}
     numbered = max(clip.confidence, default=1) > 1
+    kinds = {**clip.kinds, **{number: (name, _MANUAL_CONFIDENCE) for number, name in clip.names.items() if clip.kinds}}
     for frame in iterate_frames(item, decode):
         if frame.index >= clip.num_frames:
             raise _changed(item, clip, "more")
@@ -135,9 +138,10 @@ def _draw(
             mask=mask,
             ids=ids,
             extents=extents,
-            overlay=objects_overlay(frame.image, ids, numbered=numbered, extents=extents),
+            overlay=objects_overlay(frame.image, ids, numbered=numbered, extents=extents, kinds=kinds),
             probabilities=torch.stack([1 - small, small]),
             grouping=pieces.get(frame.index, pieces[0]),
             first=frame.index in pieces,
             confidence={number: clip.confidence.get(number, _MANUAL_CONFIDENCE) for number in extents},
+            kinds=kinds,
         )

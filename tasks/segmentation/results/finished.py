@@ -39,7 +39,7 @@ class ClipCard:
 
     Attributes:
         name: Name of its result folder.
-        object_names: The distinct names that objects were given in ``gwm review``.
+        object_names: The distinct kinds of its objects, or the names that they were given in ``gwm review``.
         size: Height and width. None for a result without a summary, as is ``mean_share``.
         mean_share: Mean foreground fraction of a frame.
         doubt: A warning that says why the masks may be wrong and what to try.
@@ -77,7 +77,7 @@ def card_of(summary: ClipSummary, written: float) -> ClipCard:
         num_frames=summary.num_frames,
         num_empty_frames=summary.num_empty_frames,
         num_objects=len(summary.objects),
-        object_names=tuple(dict.fromkeys(each.name for each in summary.objects if each.name)),
+        object_names=tuple(dict.fromkeys(filter(None, (each.name or each.kind for each in summary.objects)))),
         size=summary.size,
         mean_share=round(summary.mean_share, 5),
         rule=summary.rule,
@@ -103,10 +103,13 @@ def write_records(
     if origin.supervised_model:
         foreground = {**record["foreground"], "label_free": False}
         record = {**record, "foreground": foreground, "supervised_model": origin.supervised_model}
+    if origin.labelled_frames:
+        foreground = {**record["foreground"], "label_free": False}
+        record = {**record, "foreground": foreground, "labelled_frames": origin.labelled_frames}
     record = {**record, **{key: map_strings(record[key], hide_path) for key in ("source", "model") if key in record}}
     model = origin.model.model_copy(update={"reference": without_folder(origin.model.reference)})
     page = replace(summary, source=without_folder(summary.source)).to_html(
-        model, origin.supervised_model, record.get("review")
+        model, origin.supervised_model, record.get("review"), origin.labelled_frames
     )
     (folder / PAGE_FILE).write_text(page, encoding="utf-8")
     (folder / RESULT_FILE).write_text(json.dumps(record, indent=1), encoding="utf-8")
@@ -150,8 +153,9 @@ def record_of(summary: ClipSummary, model: LoadedModel) -> dict[str, Any]:
 
 
 def objects_of(summary: ClipSummary) -> list[dict[str, Any]]:
-    """Return the objects as ``result.json`` lists them."""
-    return [{**asdict(each), "colour": each.colour} for each in summary.objects]
+    """Return the objects as ``result.json`` lists them. Only those of a model with kinds have these two keys."""
+    listed = [{**asdict(each), "colour": each.colour} for each in summary.objects]
+    return [{key: it for key, it in each.items() if each["kind"] or not key.startswith("kind")} for each in listed]
 
 
 def write_summary(folder: Path, request: str, summary: ClipSummary) -> None:

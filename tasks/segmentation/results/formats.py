@@ -3,8 +3,9 @@
 ==========  ==============  =====================================================================================
 ``coco``    coco.json       COCO images and run-length encoded masks, for pycocotools and annotation tools
 ``ytvis``   ytvis.json      YouTube-VIS: one track per object, with one mask per frame
+``yolo``    yolo/           a text file of polygons for each frame, and the names of the classes
 ``mot``     mot.txt         a tracker's result in MOTChallenge text, for TrackEval and motmetrics; no ground truth
-``csv``     objects.csv     time, box, centroid, area, confidence and name of each object in each frame
+``csv``     objects.csv     time, box, centroid, area, confidence, name and kind of each object in each frame
 ``cutout``  cutout.mov      the objects on transparency: ProRes 4444 with alpha, for video editors
 ``green``   green.mp4       the objects on a green screen, for any player or editor
 ``rgba``    rgba/NNNNN.png  the objects on transparency, one image per frame, for compositing
@@ -25,7 +26,7 @@ import re
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import cv2
@@ -44,18 +45,19 @@ from tasks.footage.search import FootageItem
 from tasks.footage.times import capture_clock
 from tasks.prediction.clips import FRAMES_AHEAD
 from tasks.segmentation.objects import OBJECT_FOLDER, FoundObject, read_ids
+from tasks.segmentation.outlines import class_numbers, coco_categories, outlines_in, yolo_lines, yolo_names
 from tasks.segmentation.results.write import ClipSummary, open_video
 from tasks.visualisation.video import Codec
 
 IMAGE_FORMATS = ("cutout", "green", "rgba")
 """Formats that can be restricted to selected objects. The others always contain all objects."""
 
-MASK_FORMATS = ("png", "coco", "ytvis", "mot", "csv", *IMAGE_FORMATS)
+MASK_FORMATS = ("png", "coco", "ytvis", "yolo", "mot", "csv", *IMAGE_FORMATS)
 
-_CATEGORY = {"id": 1, "name": "foreground", "supercategory": "object"}
 _VIDEOS: dict[str, tuple[str, Codec]] = {"green": ("green.mp4", "h264"), "cutout": ("cutout.mov", "prores")}
 _TABLES = {"mot": "mot.txt", "csv": "objects.csv"}
 _COLUMNS = "frame,time_seconds,id,left,top,width,height,centroid_x,centroid_y,area,confidence,name"
+_KIND_COLUMNS = ",kind,kind_confidence"  # only for a model that knows kinds
 _FORMULA_AFTER_SEPARATOR = re.compile(r'(?<=[;\t\r\n])(?=\s*["=+@-])')
 _GREEN = (0, 177, 64)  # chroma key green
 _NO_IMAGE = np.zeros((0, 0, 3), np.uint8)
@@ -187,7 +189,11 @@ class FormatWriter:
         needs_clock = "csv" in self._formats and summary.assumed_frame_rate is None
         clock = capture_clock(self._item, self._decode.limits()) if needs_clock else None
         documents = [name for name in ("coco", "ytvis") if name in self._formats]
-        encoded = _JsonWriter(self._item)
+        encoded = _JsonWriter(self._item, classes := class_numbers(each.kind for each in summary.objects))
+        has_kinds = any(each.kind for each in summary.objects)
+        if yolo := "yolo" in self._formats and self._folder / "yolo":
+            (yolo / self._item.clip).mkdir(parents=True, exist_ok=True)
+            (yolo / "data.yaml").write_text(yolo_names(classes), encoding="utf-8")
         with ExitStack() as stack:
             files = {
                 name: stack.enter_context((self._folder / file_name).open("w", encoding="utf-8", newline=""))
@@ -195,7 +201,7 @@ class FormatWriter:
                 if name in self._formats
             }
             if "csv" in files:  # without the mark, Excel assumes the system's code page instead of UTF-8
-                files["csv"].write(f"\N{BYTE ORDER MARK}{_COLUMNS}\r\n")
+                files["csv"].write(f"\N{BYTE ORDER MARK}{_COLUMNS}{_KIND_COLUMNS * has_kinds}\r\n")
             for frame in self._frames:
                 ids = self._stored_ids(frame)
                 regions = regions_in(ids)
@@ -203,8 +209,12 @@ class FormatWriter:
                 if "mot" in files:
                     files["mot"].writelines(_mot_line(frame.index, objects[n], each) for n, each in regions.items())
                 if "csv" in files:
-                    rows = (_csv_row(frame.index, seconds, objects[n], each) for n, each in regions.items())
+                    rows = (_csv_row(frame.index, seconds, objects[n], each, has_kinds) for n, each in regions.items())
                     csv.writer(files["csv"]).writerows(rows)
+                if yolo:
+                    lines = yolo_lines(outlines_in(ids, {n: objects[n].kind for n in regions}), ids.shape, classes)
+                    name = PurePosixPath(_file_name(self._item, frame)).stem
+                    (yolo / self._item.clip / f"{name}.txt").write_bytes(lines)
                 if documents:
                     encoded.add(frame, regions, ids.shape)
                 on_frame(frame.index + 1)
@@ -246,12 +256,13 @@ def _mot_line(frame: int, found: FoundObject, region: Region) -> str:
     return f"{frame + 1},{found.id},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n"
 
 
-def _csv_row(frame: int, seconds: float, found: FoundObject, region: Region) -> list[object]:
+def _csv_row(frame: int, seconds: float, found: FoundObject, region: Region, has_kinds: bool) -> list[object]:
     """Return the values of ``_COLUMNS``. Frames and pixels count from 0, as in ``objects/`` and COCO."""
     geometry = (*region.xywh, *(round(float(axis.mean()), 2) for axis in region.pixels()), region.area)
     confidence = "" if found.confidence is None else round(found.confidence, 4)
     name = spreadsheet_text(found.name) if found.name else ""
-    return [frame, round(seconds, 4), found.id, *geometry, confidence, name]
+    kind = [spreadsheet_text(found.kind) if found.kind else "", found.kind_confidence] if has_kinds else []
+    return [frame, round(seconds, 4), found.id, *geometry, confidence, name, *kind]
 
 
 def spreadsheet_text(name: str) -> str:
@@ -267,8 +278,9 @@ def spreadsheet_text(name: str) -> str:
 class _JsonWriter:
     """Collects the run-length encoded masks of all objects, for COCO and for YouTube-VIS."""
 
-    def __init__(self, item: FootageItem) -> None:
+    def __init__(self, item: FootageItem, classes: Mapping[str | None, int]) -> None:
         self._item = item
+        self._classes = classes
         self._size = {"height": 0, "width": 0}
         self._names: list[str] = []
         self._masks: list[tuple[int, int, dict[str, Any]]] = []  # frame index, object id, mask
@@ -293,14 +305,14 @@ class _JsonWriter:
             file.write(_compact(head).removesuffix("}") + ',"annotations":[')
             for place, annotation in enumerate(self._coco(objects) if kind == "coco" else self._ytvis(objects)):
                 file.write(("," if place else "") + _compact(annotation))
-            file.write(f'],"categories":{_compact([_CATEGORY])}}}')
+            file.write(f'],"categories":{_compact(coco_categories(self._classes, "foreground"))}}}')
 
     def _coco(self, objects: Mapping[int, FoundObject]) -> Iterator[dict[str, Any]]:
         for place, (frame, number, mask) in enumerate(self._masks, 1):
             yield {
                 "id": place,
                 "image_id": frame + 1,
-                "category_id": 1,
+                "category_id": self._classes[objects[number].kind] + 1,
                 "iscrowd": 0,
                 "track_id": number,
                 "attributes": {"track_id": number},  # where Datumaro, and therefore CVAT, looks for it
@@ -313,7 +325,8 @@ class _JsonWriter:
         for frame, number, mask in self._masks:
             tracks[number][frame] = mask
         for number, masks in tracks.items():
-            track: dict[str, Any] = {**self._size, "id": number, "video_id": 1, "category_id": 1, "iscrowd": 0}
+            category = self._classes[objects[number].kind] + 1
+            track: dict[str, Any] = {**self._size, "id": number, "video_id": 1, "category_id": category, "iscrowd": 0}
             track |= _metadata(objects[number])
             for plural, single in (("segmentations", "segmentation"), ("bboxes", "bbox"), ("areas", "area")):
                 track[plural] = [None] * len(self._names)
@@ -328,7 +341,7 @@ def _compact(value: object) -> str:
 
 def _metadata(found: FoundObject) -> dict[str, float | str]:
     """Return the score and name of an object, if it has them."""
-    facts = {"score": found.confidence, "name": found.name}
+    facts = {"score": found.confidence, "name": found.name, "kind_confidence": found.kind_confidence}
     return {key: value for key, value in facts.items() if value is not None}
 
 

@@ -82,7 +82,7 @@ class DrawnFrame:
     Attributes:
         probabilities: Of its segments, [k, h, w]; ``grouping`` selects the foreground among them.
         first: Whether it is the first frame of a chunk.
-        confidence: That of each object of the chunk.
+        confidence, kinds: Those of each object of the chunk.
     """
 
     frame: Frame
@@ -94,6 +94,7 @@ class DrawnFrame:
     grouping: Grouping
     first: bool
     confidence: Mapping[int, float | None]
+    kinds: Mapping[int, tuple[str, float]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -183,7 +184,11 @@ class ClipSummary:
         return {f"{sign} in {n} of {total} frames": round(n / total, 4) for sign, n in counts.items() if n}
 
     def to_html(
-        self, model: MaskModel, supervised_model: str | None = None, review: Mapping[str, Any] | None = None
+        self,
+        model: MaskModel,
+        supervised_model: str | None = None,
+        review: Mapping[str, Any] | None = None,
+        labelled_frames: int | None = None,
     ) -> str:
         """Render the clip's page. It links to the overlay and the masks, and embeds its other images.
 
@@ -197,6 +202,7 @@ class ClipSummary:
             model=model,
             supervised_model=supervised_model,
             review=review or {},
+            labelled_frames=labelled_frames,
             curve=curve(self.shares, label="foreground fraction of each frame"),
             peak=peak,
             count_curve=curve([count / max(1, peak) for count in self.counts], label="objects over time", pool=max),
@@ -215,11 +221,12 @@ def draw_frames(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[Dra
             mask=found.mask,
             ids=found.ids,
             extents=extents,
-            overlay=objects_overlay(frame.image, found.ids, numbered=numbered, extents=extents),
+            overlay=objects_overlay(frame.image, found.ids, numbered=numbered, extents=extents, kinds=found.kinds),
             probabilities=found.segments,
             grouping=found.chunk.grouping,
             first=found.chunk is not chunk,
             confidence=found.confidence,
+            kinds=found.kinds,
         )
         chunk = found.chunk
 
@@ -287,6 +294,7 @@ class _ClipTally:
         self._files = list[str]()
         self._damaged = list[int]()
         self._confidence = dict[int, float | None]()
+        self._kinds = dict[int, tuple[str, float]]()
         self._latest: Mapping[int, float | None] = {}
         self._objects = ObjectTally()
         self._cards = ObjectCards()
@@ -305,6 +313,7 @@ class _ClipTally:
             self._damaged.append(frame.index)
         if each.confidence is not self._latest:  # it changes only with the chunk, and may have hundreds of entries
             self._confidence |= each.confidence
+            self._kinds |= each.kinds
             self._latest = each.confidence
         self._objects.add(frame.index, each.extents, each.ids.size)
         self._cards.offer(self._clock(frame), each.extents, each.overlay)
@@ -312,7 +321,7 @@ class _ClipTally:
 
     def summary(self, notices: tuple[str, ...]) -> ClipSummary:
         """Return the summary. It has no cards if the foreground was not split into instances."""
-        objects = self._objects.objects(self._confidence)
+        objects = self._objects.objects(self._confidence, self._kinds)
         return ClipSummary(
             name=self._item.clip,
             source=self._item.uri,

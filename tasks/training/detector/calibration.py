@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cache
 from typing import NamedTuple
 
 import numpy as np
 from jaxtyping import Float
 from scipy.special import stdtrit
 
+from model.masks.boxes import box_areas
 from model.masks.ids import object_extents
 from model.masks.shapes import Image
-from model.methods.detector import NUM_SCENES, Detector, thumbnail
+from model.methods.base import Method
+from model.methods.detector import NUM_SCENES, Detector, DetectorConfig, thumbnail
+from model.metrics.detection import BoxCounts
+from model.video.chunk import Networks
 from model.video.detection import BoxTrack
-from model.video.familiarity import view_of
+from model.video.familiarity import view_of, why_unsuited
 from tasks.base.settings import Settings
+from tasks.dataset.annotations import AnnotatedFrame, boxes_px
 from tasks.dataset.frames import FrameReader
 from tasks.dataset.windows import Window
 from tasks.registry.model_files import load_model
@@ -29,6 +35,7 @@ _TINY_PX = 10.0  # frames are enlarged only for objects below this
 _MAX_ENLARGEMENT = 1.5
 
 _THRESHOLDS = np.arange(0.25, 0.61, 0.025)
+LABELLED_THRESHOLDS = np.arange(0.3, 0.66, 0.025)
 _TOLERANCE = 0.01  # of F1
 
 _MIN_NEW_CAMERAS = 5  # with objects
@@ -59,6 +66,21 @@ def choose_resolution(windows: Sequence[Window], teachers: Teachers, max_pixels:
         for ids in teacher_ids(window, teachers.key_for(window))[::8]
         for extent in object_extents(ids).values()
     ]
+    return _resolution(sizes, windows, max_pixels)
+
+
+def labelled_resolution(
+    annotated: Mapping[Window, Sequence[AnnotatedFrame]], max_pixels: int | None
+) -> Resolution | None:
+    """Likewise for the objects that people have labelled, each of which counts as the ellipse in its box."""
+    objects = [
+        each for frames in annotated.values() for frame in frames for each in frame.objects if not each.is_ignored
+    ]
+    return _resolution(np.sqrt(np.pi / 4 * box_areas(boxes_px(objects, (1, 1)))).tolist(), list(annotated), max_pixels)
+
+
+def _resolution(sizes: Sequence[float], windows: Sequence[Window], max_pixels: int | None) -> Resolution | None:
+    """``sizes`` are the square roots of the fractions of their frames that the objects cover."""
     if not sizes:
         return None
     small = float(np.quantile(sizes, 0.25))
@@ -92,8 +114,17 @@ def window_scores(
 
 def choose_threshold(scores: Sequence[WindowScores]) -> float:
     """Return the middle one of the thresholds with about the best mean F1."""
-    means = np.mean([each.detector for each in scores], 0)
-    good = _THRESHOLDS[means >= means.max() - _TOLERANCE]
+    return _middle_of_best(_THRESHOLDS, np.mean([each.detector for each in scores], 0))
+
+
+def labelled_threshold(counts: Iterable[Sequence[BoxCounts]]) -> float:
+    """Likewise, given the counts of each labelled excerpt at ``LABELLED_THRESHOLDS``."""
+    pooled = [sum(each, BoxCounts()).mean_f1 for each in zip(*counts, strict=True)]
+    return _middle_of_best(LABELLED_THRESHOLDS, np.array(pooled))
+
+
+def _middle_of_best(thresholds: Float[np.ndarray, " n"], scores: Float[np.ndarray, " n"]) -> float:
+    good = thresholds[scores >= scores.max() - _TOLERANCE]
     return float(good[(len(good) - 1) // 2])
 
 
@@ -115,9 +146,27 @@ def remember_field(detector: Detector, windows: Sequence[Window]) -> None:
     images = [_thumbnail(window, frame) for window, frame in frames]
     detector.scenery.remember(images)
     if Settings().features != "none":
-        head = load_model(str(GWM_MODEL), device=str(detector.threshold.device)).method
+        head = _head(str(detector.threshold.device))
         for image in images[: len(windows)]:
             detector.views.add(view_of(image, head))
+
+
+def resembling(windows: Sequence[Window], labelled: Sequence[Window], device: str) -> set[Window]:
+    """Return the windows that show the video, the scenery or the set-up of a labelled one."""
+    memory = Detector(DetectorConfig()).to(device)
+    remember_field(memory, labelled)
+    memory.scenery.holds_on_same_setup.fill_(True)
+    networks = Networks(segmenter=memory, default=cache(lambda: Networks(segmenter=memory, cue=_head(device))))
+    sources = {each.clip.source for each in labelled}
+    return {
+        window
+        for window in windows
+        if window.clip.source in sources or not why_unsuited([_thumbnail(window, window.frames[0])], memory, networks)
+    }
+
+
+def _head(device: str) -> Method:
+    return load_model(str(GWM_MODEL), device=device).method
 
 
 def is_new_camera(window: Window, detector: Detector) -> bool:

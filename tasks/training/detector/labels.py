@@ -13,7 +13,7 @@ import numpy as np
 import torch
 from jaxtyping import Float, Integer, UInt8
 
-from model.masks.boxes import Box, boxes_of
+from model.masks.boxes import Box, Boxes, boxes_of
 from model.masks.regions import Region, regions_in
 from model.masks.resize import resize_nearest
 from model.masks.shapes import Image, Mask
@@ -55,6 +55,8 @@ class LabelledFrame(NamedTuple):
     """The centre of each label."""
     clutter: Float[np.ndarray, "m 2"]
     """The centre of each false detection."""
+    boxes: Boxes | None = None
+    """Of the labels in the order of their ids, if these are not the extents of their masks."""
 
 
 CutOut = UInt8[np.ndarray, "_ _ 4"]
@@ -125,7 +127,7 @@ class LabelledWindow:
             image = self.footage.frames[frame]
             for number, region in self._teacher_labels(frame):
                 if region.is_inside(self.footage.size) and tracks.is_apart(region, self._ids[frame]):
-                    views[number].append(_cut_out(image, region))
+                    views[number].append(cut_out(image, region))
         return [each[:: 1 + len(each) // _MAX_CUT_OUTS] for each in views.values()]
 
     def _verify(self, track: tracks.RegionTrack, flows: Mapping[int, flow.Flow]) -> set[int]:
@@ -190,6 +192,7 @@ def teacher_ids(window: Window, teacher: str) -> Integer[np.ndarray, "t h w"]:
     return np.stack(list(MultiObjectTracking().track(masks, camera, FRAME_RATE).ids))
 
 
-def _cut_out(image: Image, region: Region) -> CutOut:
+def cut_out(image: Image, region: Region) -> CutOut:
+    """Return the pixels of a region that keeps clear of the frame's border."""
     window = window_of(boxes_of([region])[0], _BORDER_PX)
     return np.dstack([image[window], np.pad(region.mask, _BORDER_PX) * np.uint8(255)])

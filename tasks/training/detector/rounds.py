@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from copy import deepcopy
 from functools import partial
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import TypeVar
 
 import cv2
@@ -21,16 +21,19 @@ from torch import distributed as dist
 from torch.utils.data import DataLoader, Dataset
 
 from model.masks.shapes import Image
-from model.methods.detector import Detector, DetectorConfig, FrameDetector
+from model.methods.detector import NUM_SCENES, Detector, DetectorConfig, FrameDetector
+from model.metrics.detection import BoxCounts
 from model.networks.small_unet import folded
 from model.types import LossTerms
 from tasks.base.errors import ConfigError, DatasetError
 from tasks.compute.allocation import num_cpus
+from tasks.dataset.annotations import AnnotatedFrame
 from tasks.dataset.keyframes import split_keyframes
-from tasks.dataset.windows import Window, WindowSample, count_frames
+from tasks.dataset.windows import Window, WindowSample, count_frames, spread
 from tasks.experiment.config import OptimisationConfig
 from tasks.training.data.loader import Sample
 from tasks.training.detector import calibration
+from tasks.training.detector.annotated import AnnotatedWindow
 from tasks.training.detector.calibration import is_new_camera, remember_field
 from tasks.training.detector.labels import LabelledWindow, Teachers
 from tasks.training.detector.samples import RoundMaterial, WindowLabels, compose, of_all_workers
@@ -70,10 +73,24 @@ class _Batches(Dataset[Sample]):
 class DetectorRounds(nn.Module):
     """The training wrapper of a detector. ``finish`` must follow the last step."""
 
-    def __init__(self, detector: Detector, sample: WindowSample, teachers: Teachers) -> None:
-        """Raises DatasetError if the pseudo-labels have no object."""
+    def __init__(
+        self,
+        detector: Detector,
+        sample: WindowSample,
+        teachers: Teachers,
+        annotated: Mapping[Window, Sequence[AnnotatedFrame]] | None = None,
+        fraction: float = 0.0,
+    ) -> None:
+        """``annotated`` are the frames that people have labelled, which get ``fraction`` of the samples.
+
+        Raises DatasetError if neither they nor the pseudo-labels have an object.
+        """
         super().__init__()
-        resolution = calibration.choose_resolution(sample.training, teachers, detector.config.max_pixels)
+        self._annotated = annotated or {}
+        self._fraction = fraction
+        max_pixels = detector.config.max_pixels
+        resolution = calibration.labelled_resolution(self._annotated, max_pixels)
+        resolution = resolution or calibration.choose_resolution(sample.training, teachers, max_pixels)
         if resolution is None:
             raise DatasetError(NO_OBJECTS)
         detector.max_pixels.fill_(resolution.max_pixels)
@@ -107,7 +124,7 @@ class DetectorRounds(nn.Module):
             if steps.start == first:
                 self.labeller.load_state_dict(self.detector.state_dict())
             self._material = None  # frees its file before the next one is written
-            self._material = self._label(folded(self.labeller.network) if first else None)
+            self._material = self._label(folded(self.labeller.network), is_first=not first)
             yield from zip(steps, self._loader(config.seed, range(rank, size, world_size), steps), strict=True)
 
     def forward(self, batch: Mapping[str, Tensor], progress: float = 1.0) -> LossTerms:
@@ -124,7 +141,8 @@ class DetectorRounds(nn.Module):
         The threshold is chosen on the frames that were trained on, because the gate scores the others.
         """
         detector = self.detector
-        remember_field(detector, self._sample.training)
+        remember_field(detector, [*spread(list(self._annotated), NUM_SCENES // 4), *self._sample.training])
+        detector.scenery.holds_on_same_setup.fill_(bool(self._annotated))
         network = folded(detector.network)
 
         def score(window: Window) -> calibration.WindowScores:
@@ -132,8 +150,15 @@ class DetectorRounds(nn.Module):
             labelled = self._open(window, len(window.frames), network)
             return calibration.window_scores(labelled.judged, labelled.teacher, range(count))
 
-        trained = self._sample.training[:_MAX_CALIBRATION_WINDOWS]
-        threshold = calibration.choose_threshold(list(_shared(score, trained)))
+        def count(window: Window) -> list[BoxCounts]:
+            return self._open_annotated(window).counts(network, calibration.LABELLED_THRESHOLDS)
+
+        if self._annotated:
+            excerpts = spread(list(self._annotated), _MAX_CALIBRATION_WINDOWS)
+            threshold = calibration.labelled_threshold(_shared(count, excerpts))
+        else:
+            trained = self._sample.training[:_MAX_CALIBRATION_WINDOWS]
+            threshold = calibration.choose_threshold(list(_shared(score, trained)))
         detector.threshold.fill_(threshold)
         recordings = {each.clip.video_id: each for each in self._sample.held_out if is_new_camera(each, detector)}
         unseen = list(_shared(score, list(recordings.values())[:_MAX_CALIBRATION_WINDOWS]))
@@ -150,16 +175,36 @@ class DetectorRounds(nn.Module):
         rows = [[image, overlay(image, label), overlay(image, mask)] for image, label, mask in samples]
         return contact_sheet(rows, height=self.detector.config.crop_px)
 
-    def _label(self, network: FrameDetector | None) -> RoundMaterial:
+    def _label(self, network: FrameDetector, *, is_first: bool) -> RoundMaterial:
+        """Where labelled frames show what the user wants, they replace the teacher and the rules of motion."""
+
         def label(window: Window) -> WindowLabels:
-            labelled = self._open(window, _num_trained(window), network)
+            labelled = self._open(window, _num_trained(window), None if is_first else network)
             return labelled.keyframes(), labelled.cut_outs()
 
-        material = RoundMaterial(_shared(label, self._sample.training))
+        def own(window: Window) -> WindowLabels:
+            return self._open_annotated(window).labelled(network)
+
+        def tracked(window: Window) -> WindowLabels:
+            count = len(window.frames) if window in self._annotated else _num_trained(window)
+            return self._open_annotated(window).tracked(network, range(0, count, self._stride)), []
+
+        excerpts = list(self._annotated)
+        windows = self._sample.training
+        alike = calibration.resembling(windows, excerpts, str(self.detector.threshold.device)) if excerpts else set()
+        covered = {(each.clip.video_id, each.clip.num_frames) for each in excerpts if not each.clip.shot}
+        further = [it for it in windows if it in alike and (it.clip.video_id, it.clip.num_frames) not in covered]
+        followed = [] if is_first else [*(each for each in excerpts if len(each.frames) > 1), *further]
+        others = [each for each in windows if each not in alike]
+        labelled = chain(_shared(own, excerpts), _shared(tracked, followed), _shared(label, others))
+        material = RoundMaterial(labelled, sum(map(len, self._annotated.values())), self._fraction)
         if not material.num_labels:
             raise DatasetError(NO_OBJECTS)
         logger.info("%d labels in %d keyframes", material.num_labels, len(material))
         return material
+
+    def _open_annotated(self, window: Window) -> AnnotatedWindow:
+        return AnnotatedWindow(window, self._resolution.max_pixels, self._annotated.get(window, ()))
 
     def _open(self, window: Window, num_labelled: int, network: FrameDetector | None) -> LabelledWindow:
         max_pixels, small_px = self._resolution

@@ -72,8 +72,13 @@ class _Stored(NamedTuple):
 class RoundMaterial:
     """The keyframes of a round, on disk, and the cut-outs of its tracks. All workers must create it together."""
 
-    def __init__(self, windows: Iterable[WindowLabels]) -> None:
-        """Raises TrainingError if the temporary folder is full."""
+    def __init__(self, windows: Iterable[WindowLabels], num_annotated: int = 0, fraction: float = 0.0) -> None:
+        """People have labelled the first ``num_annotated`` keyframes, which get ``fraction`` of the samples.
+
+        Raises TrainingError if the temporary folder is full.
+        """
+        self._num_annotated = num_annotated
+        self._fraction = fraction
         self._descriptor, is_writer = _open_shared_file()
         weakref.finalize(self, os.close, self._descriptor)
         self._keyframes = list[_Stored]()
@@ -93,6 +98,13 @@ class RoundMaterial:
 
     def __len__(self) -> int:
         return len(self._keyframes)
+
+    def draw(self, rng: np.random.Generator) -> LabelledFrame:
+        """Return a random keyframe. However many pseudo-labels there are, they do not crowd out the others."""
+        first, stop = 0, len(self)
+        if 0 < self._num_annotated < stop:
+            first, stop = (0, self._num_annotated) if rng.random() < self._fraction else (self._num_annotated, stop)
+        return self[first + int(rng.integers(stop - first))]
 
     def __getitem__(self, index: int) -> LabelledFrame:
         keyframe, start, num_bytes = self._keyframes[index]
@@ -145,7 +157,7 @@ class _Crop:
 
 def compose(material: RoundMaterial, side_px: int, rng: np.random.Generator) -> dict[str, np.ndarray]:
     """Return a sample for ``Detector.training_loss``."""
-    keyframe = material[int(rng.integers(len(material)))]
+    keyframe = material.draw(rng)
     crop = _crop(keyframe, side_px, rng)
     has_plate = rng.random() > _WITHOUT_PLATE and not np.array_equal(crop.image, crop.plate)
     if material.cut_outs and rng.random() < _WITH_GHOSTS:
@@ -197,6 +209,10 @@ def _crop(keyframe: LabelledFrame, side_px: int, rng: np.random.Generator) -> _C
     boxes = np.zeros((256, 4))
     for number, extent in object_extents(ids).items():
         boxes[number] = extent.left, extent.top, extent.right, extent.bottom
+    if keyframe.boxes is not None:
+        drawn = ((keyframe.boxes - (left, top, left, top)) * side_px / side).clip(0, side_px)
+        mirrored = np.column_stack([side_px - drawn[:, 2], drawn[:, 1], side_px - drawn[:, 0], drawn[:, 3]])
+        boxes[1 : len(drawn) + 1] = mirrored if is_mirrored else drawn
     return _Crop(image, plate, ids, weights, boxes)
 
 

@@ -14,9 +14,12 @@ from tasks.registry.model_files import same_architecture
 from tasks.registry.runs import flatten
 from tasks.training.data.selection import held_out, percent_to_hold_out
 from tasks.training.data.teachers import unpinned_teacher
+from tasks.training.detector.annotated import training_labels
 from tasks.training.driver.upgrade import settings_to_pass_on, was_sized_for_gpus
-from tasks.training.plans import plan_training
+from tasks.training.plans import learns_from_labels, plan_training
 
+_FRACTION = "labels.fraction"
+_LABELLED_FRACTION = 0.5
 _BATCH = "optimisation.global_batch_size"
 
 
@@ -36,6 +39,7 @@ def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
         stored.pop("optimisation.num_steps", None)
     if isinstance(trained.method, DetectorConfig):  # these follow the present hardware and request
         del stored[_BATCH], stored["teacher.steps_per_keyframe"], stored["method.learns_from_head"]
+    stored.pop("labels.num_frames", None)
     if "teacher.preset" in stored:  # an alias may name a better teacher by now
         stored["teacher.preset"] = unpinned_teacher(str(stored["teacher.preset"]))
     return [Override(key, value) for key, value in stored.items() if value != shipped.get(key)]
@@ -53,6 +57,23 @@ def hold_out(wanted: ExperimentConfig, champion: ExperimentConfig | None, snapsh
     if len(held_out(snapshot, percent).videos) == len(snapshot.videos):
         percent = 0
     return [Override("data.held_out_percent", percent)]
+
+
+def label_overrides(
+    wanted: ExperimentConfig,
+    overrides: Sequence[Override],
+    pins: Sequence[DatasetPin],
+    earlier: Sequence[ExperimentConfig],
+) -> list[Override]:
+    """Return the overrides by which a training uses its datasets' labels, unless ``overrides`` turn that off.
+
+    A model is not label-free either if one of the ``earlier`` ones that it starts or learns from was not.
+    """
+    is_chosen = any(_FRACTION in flatten({key: value}) for key, value in overrides)
+    fraction = wanted.labels.fraction if is_chosen else _LABELLED_FRACTION * learns_from_labels(wanted)
+    count = sum(map(len, training_labels(pins).values())) if fraction else 0
+    num_frames = max([count, *(each.labels.num_frames for each in earlier)])
+    return [Override(_FRACTION, fraction if count else 0.0), Override("labels.num_frames", num_frames)]
 
 
 def stored_gap_overrides(wanted: ExperimentConfig, pins: Sequence[DatasetPin]) -> list[Override]:

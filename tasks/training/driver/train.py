@@ -6,6 +6,7 @@ returns the result of a finished one.
 
 from __future__ import annotations
 
+import os
 import re
 import uuid
 from collections.abc import Iterator, Sequence
@@ -20,6 +21,7 @@ from model.methods.detector import DetectorConfig
 from tasks.base.errors import ConfigError, ModelNotFoundError, StorageError
 from tasks.base.settings import Settings
 from tasks.compute.allocation import select_device
+from tasks.dataset.catalog import open_dataset
 from tasks.experiment.config import ExperimentConfig
 from tasks.registry.model_files import load_model, publish_copy, read_description, verify_model
 from tasks.registry.pyfunc import log_model
@@ -29,6 +31,7 @@ from tasks.registry.versions import RIVAL
 from tasks.storage.location import Location, location, prove_writable
 from tasks.training.data.loader import require_flow
 from tasks.training.data.teachers import pinned_teacher
+from tasks.training.detector.kinds import learn_kinds
 from tasks.training.loop.loop import WorkerContext, training_loop
 from tasks.training.loop.roles import find_roles
 from tasks.training.plans import TrainingPlan, plan_training
@@ -48,7 +51,7 @@ from tasks.training.state.run_folder import (
 from tasks.weights.fetch import fetch_weights
 
 _TRAINING_ID = re.compile(r"^[A-Za-z0-9][A-Za-z0-9_.\-]{0,127}$")
-_MAX_BRIEF_STEPS = 600  # on cached tokens, these take about as long as the start of Ray Train
+_MAX_BRIEF_STEPS = 600  # on cached tokens or labelled frames, these take about as long as the start of Ray Train
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -234,10 +237,13 @@ def _log_result(job: TrainingJob, result: TrainingResult) -> TrainingResult:
 
 
 def trains_in_process(plan: TrainingPlan, settings: Settings) -> bool:
-    """Return whether Ray Train is left out: on request, or if its start would double a head's time on local CPUs."""
+    """Return whether Ray Train is left out: on request, or if its start would double the time on local CPUs."""
     if settings.train_workers is not None:
         return settings.train_workers == 0
-    is_brief = bool(plan.producer) and plan.experiment.optimisation.num_steps <= _MAX_BRIEF_STEPS
+    is_brief = (
+        bool(plan.producer or plan.experiment.labels.fraction)
+        and plan.experiment.optimisation.num_steps <= _MAX_BRIEF_STEPS
+    )
     return is_brief and not settings.ray_address and select_device(settings) == "cpu"
 
 
@@ -249,7 +255,9 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback) -> None:
     before_sigterm = checkpoint_before_sigterm(job.folder, job.attempt, job.settings.train_stop_seconds)
     if trains_in_process(plan, job.settings):
         with before_sigterm:
-            training_loop(job, WorkerContext(device=torch.device(select_device(job.settings))), on_progress)
+            num_threads = torch.get_num_threads() if os.environ.get("OMP_NUM_THREADS") else None
+        worker = WorkerContext(device=torch.device(select_device(job.settings)), num_threads=num_threads)
+        training_loop(job, worker, on_progress)
         return
     from tasks.compute.cluster import ray_session  # Ray takes seconds to import, and is not needed to use a model
     from tasks.training.driver.ray_train import train_on_ray
@@ -259,7 +267,7 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback) -> None:
 
 
 def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
-    """Make the last checkpoint the run's model and add the roles of its segments, unless an earlier attempt did."""
+    """Make the last checkpoint the run's model, with its segments' roles and its kinds, unless that was done."""
     if not _is_whole(job.folder.model):
         device = select_device(job.settings)
         method = load_model(last.folder, device=device).method
@@ -270,7 +278,11 @@ def _publish_model(job: TrainingJob, last: Checkpoint) -> None:
             roles = replace(counted, object_segment=method.num_segments - 1, rule="fixed", is_stable=True)
         else:
             roles = find_roles(method, job.run.datasets, job.experiment.data, device=device)
-        publish_copy(last.folder, job.folder.model, roles)
+        kinds = None
+        if job.experiment.labels.fraction:
+            pin = job.run.datasets[0]
+            kinds = learn_kinds(open_dataset(pin.uri, pin.version), device)
+        publish_copy(last.folder, job.folder.model, roles, kinds and replace(kinds, is_detected=True))
 
 
 def registered(result: TrainingResult, settings: Settings, register_as: str | None) -> TrainingResult:

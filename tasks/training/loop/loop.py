@@ -54,6 +54,8 @@ class WorkerContext:
     rank: int = 0
     world_size: int = 1
     local_world_size: int = 1
+    num_threads: int | None = None
+    """In place of its part of the node's CPUs."""
 
 
 def training_loop(
@@ -63,7 +65,8 @@ def training_loop(
     requested = job  # MLflow's parameters must be the same in every attempt
     job = job.sized_for(worker.world_size if worker.device.type == "cuda" else 0)
     config = job.experiment.optimisation
-    torch.set_num_threads(job.settings.train_threads or max(1, num_cpus() // worker.local_world_size))
+    num_threads = job.settings.train_threads or worker.num_threads or num_cpus() // worker.local_world_size
+    torch.set_num_threads(max(1, num_threads))
     cv2.setNumThreads(1)  # the loader has threads of its own
     checkpoint = _agreed_checkpoint(job, worker)
     plan = plan_training(job.experiment, job.run.sample, job.run.head_labels)

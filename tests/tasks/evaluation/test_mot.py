@@ -200,3 +200,18 @@ def test_a_root_without_the_sequences_is_refused(tmp_path: Path) -> None:
     write_sequence(tmp_path / "a", np.zeros((2, 32, 32, 3), np.uint8), ["1,1,1,1,5,5,1"])
     with pytest.raises(ConfigError, match="b: not in mot"):
         MotChallenge(str(tmp_path), ["b"])
+
+
+def test_only_the_labelled_frames_and_all_classes_of_a_cvat_export_are_scored(tmp_path: Path) -> None:
+    rows = [f"{frame},{kind},{20 * kind - 15},5,8,12,1,{kind},1.0" for frame in (2, 5) for kind in (1, 2)]
+    sequence = write_sequence(tmp_path / "train/road", np.zeros((9, SIDE, SIDE, 3), np.uint8), rows)
+    (sequence / "gt/labels.txt").write_text("car\nlorry\n")
+    label_map = np.zeros((SIDE, SIDE), np.uint8)
+    label_map[4:16, 4:12], label_map[4:16, 24:32] = 1, 2
+    (objects := tmp_path / "result/objects").mkdir(parents=True)
+    for frame in range(9):
+        Image.fromarray(label_map).save(objects / f"{frame:05d}.png")
+    opened = MotChallenge(str(tmp_path), None)
+    summary = opened.summarise({"road": opened.compare("road", objects.parent)})
+    assert summary.averages == pytest.approx(dict.fromkeys(MEASURES, 1))
+    assert "only the 2 of 9 frames that have a row are scored" in summary.notes[0]

@@ -17,7 +17,6 @@ from model.masks.shapes import iou
 from tasks.base.errors import DatasetError, InputError, StorageError
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.masks import MaskMethod, publish_masks, write_masks
-from tasks.inspection.detection import outlines_in
 from tasks.inspection.detection_frames import (
     SPLITS,
     TimedFrame,
@@ -28,6 +27,7 @@ from tasks.inspection.detection_frames import (
 )
 from tasks.inspection.export import export_dataset
 from tasks.segmentation.objects import Seen
+from tasks.segmentation.outlines import outlines_in
 from tasks.storage.location import location
 from tests.tasks.support.small_footage import HEIGHT, RECIPE, WIDTH, ingest_here, pictures, write_clip
 

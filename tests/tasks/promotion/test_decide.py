@@ -6,8 +6,9 @@ import numpy as np
 import pytest
 from scipy.stats import t, ttest_1samp
 
+from model.metrics.detection import BoxCounts
 from tasks.promotion.decide import decide, is_clear, paired_difference
-from tasks.promotion.evidence import BenchmarkScores, GateRule
+from tasks.promotion.evidence import BenchmarkScores, GateRule, LabelScores
 from tasks.promotion.record import DecisionRecord
 from tests.tasks.promotion.test_former_rule import compared, students
 
@@ -158,7 +159,7 @@ def test_decisions_and_their_replay(evidence, promote, reason):
     assert decision.promote is promote
     assert reason in decision.reason
     stored = DecisionRecord(**RECORD, promoted=promote, evidence=evidence, rule=RULE).stored()
-    assert stored["format"] == 10
+    assert stored["format"] == 11
     assert DecisionRecord.model_validate(stored).replayed() == decision
 
 
@@ -205,3 +206,33 @@ def test_decisions_of_format_8_keep_their_rule(evidence, promote, reason):
     decision = DecisionRecord(**RECORD, format=8, promoted=promote, evidence=evidence, rule=RULE).replayed()
     assert decision.promote is promote
     assert reason in decision.reason
+
+
+@pytest.mark.parametrize(
+    ("gain", "challenger_has_learned", "champion_has_learned", "promote"),
+    [
+        (4, True, False, True),
+        (2, True, False, False),
+        (-1, True, False, False),
+        (0, True, True, True),
+        (-1, True, True, False),
+        (2, False, True, False),
+        (4, False, False, True),
+    ],
+)
+@pytest.mark.parametrize("held_out", [False, True])
+def test_labels_decide(gain, challenger_has_learned, champion_has_learned, promote, held_out):
+    labels = LabelScores(
+        num_frames=2,
+        challenger=BoxCounts(100, 100, (70 + gain,) * 3),
+        champion=BoxCounts(100, 100, (70,) * 3),
+        challenger_has_learned=challenger_has_learned,
+        champion_has_learned=champion_has_learned,
+    )
+    evidence = replace(gains(), labels=labels, held_out=held_out)
+    fields = {"key": "", "kind": "gate", "model": "", "challenger": "", "champion": None, "reason": ""}
+    record = DecisionRecord(**fields, promoted=promote, evidence=evidence, rule=RULE)
+    decision = DecisionRecord.model_validate_json(record.model_dump_json()).replayed()
+    assert decision.promote == promote
+    assert f"F1 {70 + gain}.0 against 70.0 on 2 labelled frames with 100 objects" in decision.reason
+    assert ("too few to hold any out" in decision.reason) != held_out

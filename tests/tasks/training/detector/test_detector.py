@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
+import sys
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
@@ -14,6 +17,7 @@ import pytest
 import torch
 
 import gwm
+from model.masks.boxes import boxes_of
 from model.masks.regions import regions_in
 from model.methods.detector import Detector, FrameDetector
 from model.networks.frozen_vit import FrozenVit
@@ -255,19 +259,27 @@ def test_it_watches_a_recording(model, tmp_path):
 
 
 @pytest.mark.slow
-def test_the_documented_code_finds_its_boxes_with_onnx(model, tmp_path, monkeypatch):
-    monkeypatch.setenv("ORT_DISABLE_TELEMETRY", "1")
-    loaded = load_model(model)
-    export_onnx(loaded, location(tmp_path / "model.onnx"))
+def test_the_documented_service_tracks_without_this_package(model, tmp_path):
+    export_onnx(load_model(model), location(tmp_path / "model.onnx"))
     section = (ROOT / "docs/detector.md").read_text().partition("## ONNX")[2]
-    exec(re.findall(r"```python\n(.*?)```", section, re.S)[0], documented := {})
+    (tmp_path / "model.py").write_text(re.findall(r"```python\n(.*?)```", section, re.S)[0])
     frames, truth = balls(7)
-    plate = temporal_median(frames[::2])
-    boxes, mask = documented["detect"](str(tmp_path / "model.onnx"), frames[0], plate)
-    expected = [each.xywh for each in regions_in(truth[0]).values()]
-    np.testing.assert_allclose(sorted(boxes, key=lambda box: box[1]), expected, atol=3)
-    (ours,) = find_objects(loaded.method.network, [(frames[0], plate)])
-    assert (mask != (ours.probability > 0.5)).sum() <= 1
+    np.save(tmp_path / "frames.npy", frames)
+    service = (  # at 2 frames/s, the plate is ready within the clip
+        "import sys; sys.modules.update(gwm=None, tasks=None, pipelines=None, torch=None)\n"
+        "import numpy as np; from model import track\n"
+        "found, masks = zip(*track('model.onnx', np.load('frames.npy'), 2))\n"
+        "np.savez('found', masks=masks[1:], rows=[np.c_[it.xyxy, it.confidence, it.tracker_id] for it in found[1:]])"
+    )
+    environment = {**os.environ, "ORT_DISABLE_TELEMETRY": "1"}
+    subprocess.run([sys.executable, "-c", service], cwd=tmp_path, env=environment, check=True)
+    found = np.load(tmp_path / "found.npz")
+    rows = np.array([sorted(each, key=lambda row: row[1]) for each in found["rows"]])
+    np.testing.assert_allclose(rows[..., :4], [boxes_of(regions_in(ids).values()) for ids in truth[1:]], atol=3)
+    assert 0.3 < rows[..., 4].mean() <= 1
+    assert (rows[..., 5] == rows[0, :, 5]).all()
+    assert len(set(rows[0, :, 5])) == len(RADII)
+    assert (found["masks"] & (truth[1:] > 0)).sum() > 0.7 * (found["masks"] | (truth[1:] > 0)).sum()
 
 
 @pytest.mark.slow
