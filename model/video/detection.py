@@ -41,6 +41,7 @@ from model.video.spool import ObjectSpool, ProbabilitySpool
 from model.video.tracking.detection import Detections
 from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
+from model.video.tracking.tracklets import TrustingLinking
 
 _MARGIN_PX = 8  # by which an object may move from one frame to the next, beside a share of its size
 _MARGIN_SHARE = 0.33
@@ -189,7 +190,8 @@ class Detection(Pipeline):
         footage = Footage(images, frame_rate, self.max_pixels or int(model.max_pixels))
         search_seconds = self.search_seconds if len(footage) > MAX_BURST_FRAMES else 0.0
         network = folded(model.network)
-        probabilities, tracks = find_tracks(network, footage, self.tracking, observer.on_frames, search_seconds)
+        tracking = trusting(self.tracking) if model.scenery.holds_on_same_setup else self.tracking
+        probabilities, tracks = find_tracks(network, footage, tracking, observer.on_frames, search_seconds)
         threshold = float(model.threshold) if self.threshold is None else self.threshold
         kept = dict(zip(range(1, MAX_ID + 1), (each for each in tracks if each.score > threshold), strict=False))
         boxes = [dict[int, Box]() for _ in range(len(footage))]
@@ -233,6 +235,11 @@ class Detection(Pipeline):
         if reason == UNTESTED:
             return replace(result, warning="; ".join(filter(None, (result.warning, reason))))
         return replace(result, flagged_frames={**result.flagged_frames, reason: len(result.segments)})
+
+
+def trusting(tracking: MultiObjectTracking) -> MultiObjectTracking:
+    """Return the same tracking for a detector that has learned from labels."""
+    return replace(tracking, linking=TrustingLinking(**vars(tracking.linking))) if tracking.linking else tracking
 
 
 def _single_kind(networks: Networks, scores: Mapping[int, float]) -> dict[int, Kind]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from model.masks.shapes import Ids
@@ -46,7 +47,9 @@ def labelled_excerpts(pins: Sequence[DatasetPin], *, has_learned: bool) -> dict[
     is_split = has_learned and any(each.is_held_out for each in everything)
     for uri, frames in labels.items():
         for window, own in by_excerpt(uri, (each for each in frames if each.is_held_out or not is_split)).items():
-            excerpts[Excerpt(window=window, frames=window.frames, scored=tuple(each.index for each in own))] = own
+            scored = tuple(each.index for each in own)
+            labelled = replace(window, frames=range(scored[0], scored[-1] + 1))  # a stream can stop at its end
+            excerpts[Excerpt(window=labelled, frames=window.frames, scored=scored)] = own
     return dict(spread(list(excerpts.items()), _MAX_EXCERPTS))
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
+from typing import ClassVar
 
 import numpy as np
 from jaxtyping import Float, Int
@@ -74,6 +75,8 @@ class _Tracklet:
     enters: bool
     """Whether it is the first of a track that came in over the frame's border."""
     leaves: bool
+    span: tuple[int, int]
+    """The first and the last frame of its track that get its id."""
 
     def end(self, side: int) -> Float[np.ndarray, " 6"]:
         """Return the frame, centre, velocity and size at its start (side 0) or at its end (-1)."""
@@ -91,6 +94,8 @@ class TrackletLinking:
     """The longest time for which an object may be hidden, or be part of a group."""
     online_bonus: float = 3.0
     """Added to the log-likelihood ratio of the links that the online tracker has made."""
+    max_shared_seconds: ClassVar[float] = np.inf
+    """Two tracks that are both detected for longer are not linked."""
 
     def link(
         self, tracks: dict[int, list[Sighting]], frame_rate: float
@@ -110,8 +115,7 @@ class TrackletLinking:
                 numbers[successors[index]] = numbers[index]
         for number, group in groupby(range(len(tracklets)), lambda index: tracklets[index].track):
             indices = list(group)
-            own = [tracklets[index].sightings for index in indices]
-            starts = [0, *((before[-1].frame + after[0].frame + 1) // 2 for before, after in pairwise(own))]
+            starts = [0, *(tracklets[index].span[0] for index in indices[1:])]
             pieces[number] = np.array(starts), numbers[indices]
         return pieces
 
@@ -120,9 +124,9 @@ class TrackletLinking:
         ends, starts = (np.array([each.end(side) for each in tracklets]) for side in (-1, 0))
         gaps = starts[:, 0] - ends[:, :1]
         leaves, enters = np.array([[each.leaves, each.enters] for each in tracklets]).T
-        rows, columns = np.nonzero(
-            (gaps > 0) & (gaps <= self.max_gap_seconds * frame_rate) & ~leaves[:, None] & ~enters
-        )
+        firsts, lasts = np.array([each.span for each in tracklets]).T
+        follows = (gaps > 0) & (lasts[:, None] - firsts < self.max_shared_seconds * frame_rate)
+        rows, columns = np.nonzero(follows & (gaps <= self.max_gap_seconds * frame_rate) & ~leaves[:, None] & ~enters)
         first = ends[rows]
         second = starts[columns]
         gap = gaps[rows, columns]
@@ -147,6 +151,15 @@ class TrackletLinking:
         return np.maximum(scores, 0)
 
 
+class TrustingLinking(TrackletLinking):
+    """For a detector that has learned from people's boxes, and so rarely finds one object twice.
+
+    A link between two tracks that exist at the same time would leave only one of their boxes.
+    """
+
+    max_shared_seconds = 1.0
+
+
 def _cut(track: int, sightings: Sequence[Sighting]) -> list[_Tracklet]:
     areas = np.array([each.area_px for each in sightings])
     runs = list[list[Sighting]]()
@@ -156,14 +169,17 @@ def _cut(track: int, sightings: Sequence[Sighting]) -> list[_Tracklet]:
                 runs.append([])
             runs[-1].append(each)
     runs = [run for run in runs if len(run) >= _MIN_FRAMES]
+    cuts = ((before[-1].frame + after[0].frame + 1) // 2 for before, after in pairwise(runs))
+    bounds = [sightings[0].frame, *cuts, sightings[-1].frame + 1]
     return [
         _Tracklet(
             track=track,
             sightings=run,
             enters=run is runs[0] and sightings[0].is_at_border,
             leaves=run is runs[-1] and sightings[-1].is_at_border,
+            span=(bounds[number], bounds[number + 1] - 1),
         )
-        for run in runs
+        for number, run in enumerate(runs)
     ]
 
 

@@ -7,6 +7,7 @@ rounds its tracks are the pseudo-labels. A track that passes a labelled frame is
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -19,11 +20,13 @@ from model.masks.resize import resize_linear
 from model.masks.shapes import Mask
 from model.methods.detector import FrameDetector, tone_of
 from model.metrics.detection import IOU_THRESHOLDS, BoxCounts, match_detections
-from model.video.detection import BoxTrack, find_tracks
+from model.video.chunk import MAX_BURST_FRAMES
+from model.video.detection import BoxTrack, find_tracks, trusting
 from model.video.objects import find_objects, painted
 from model.video.tracking.multi_object import MultiObjectTracking
 from tasks.dataset.annotations import AnnotatedFrame, boxes_px, by_excerpt, match_annotations, read_annotations
 from tasks.dataset.catalog import open_dataset
+from tasks.dataset.frames import FrameReader
 from tasks.dataset.snapshot import DatasetPin
 from tasks.dataset.windows import Window, spread
 from tasks.training.detector.labels import MAX_LABELS, WEIGHT_UNIT, CutOut, LabelledFrame, cut_out
@@ -36,6 +39,9 @@ _MIN_OBJECT_SCORE = 0.5
 _MIN_UNKNOWN_SCORE = 0.25
 _UNSURE_BACKGROUND = 0.3  # the weight of what no label and no track covers, in a frame without labels
 
+_TRACKED_RATE = 10.0  # frames per second
+_TRACKING = trusting(MultiObjectTracking())
+_MAX_STEP = 3
 _MAX_FRAMES = 1000
 _MAX_EXCERPTS = 150
 
@@ -59,11 +65,17 @@ class _Object(NamedTuple):
 
 
 class AnnotatedWindow:
-    """A window of footage, with those of its frames that are labelled. There may be none."""
+    """A window of footage, at a low frame rate, with those of its frames that are labelled. There may be none."""
 
     def __init__(self, window: Window, max_pixels: int, annotated: Sequence[AnnotatedFrame] = ()) -> None:
-        self._footage = read_footage(window, max_pixels)
-        self._annotated = annotated
+        reader = FrameReader.of_clip(window.dataset, window.clip)
+        seconds = reader.read_seconds(0, window.frames[-1]) - reader.read_seconds(0, window.frames[0])
+        num_needed = max(_TRACKED_RATE * seconds, 2 * MAX_BURST_FRAMES)
+        step = int(np.clip(round(len(window.frames) / num_needed), 1, _MAX_STEP))
+        frames = sorted({*window.frames[::step], *(each.index for each in annotated)})
+        self._offsets = [window.frames.index(frame) for frame in frames]
+        self._footage = read_footage(window, max_pixels, frames)
+        self._annotated = [replace(each, index=frames.index(each.index)) for each in annotated]
 
     def labelled(self, network: FrameDetector) -> tuple[list[LabelledFrame], list[list[CutOut]]]:
         """Return the labelled frames, and cut-outs of their objects. The network outlines those that are only a box."""
@@ -78,12 +90,12 @@ class AnnotatedWindow:
             keyframes.append(self._keyframe(each.index, probability, objects, boxes[is_ignored], weights))
         return keyframes, [[it] for keyframe in keyframes for it in _cut_outs(keyframe)]
 
-    def tracked(self, network: FrameDetector, frames: Iterable[int]) -> list[LabelledFrame]:
-        """Return some frames with the network's tracks as their labels."""
-        probabilities, tracks = find_tracks(network, self._footage, MultiObjectTracking())
+    def tracked(self, network: FrameDetector, count: int, stride: int) -> list[LabelledFrame]:
+        """Return about every ``stride``-th of the first ``count`` frames, with the network's tracks as their labels."""
+        probabilities, tracks = find_tracks(network, self._footage, _TRACKING)
         verdicts = self._verdicts(tracks)
         keyframes = []
-        for frame in frames:
+        for frame in {offset // stride: n for n, offset in enumerate(self._offsets) if offset < count}.values():
             boxes = {verdict: list[Box]() for verdict in ("object", "unknown", "background")}
             for track, verdict in zip(tracks, verdicts, strict=True):
                 boxes[verdict] += [track.boxes[frame]] if frame in track.boxes else []
@@ -97,7 +109,7 @@ class AnnotatedWindow:
 
     def counts(self, network: FrameDetector, thresholds: Iterable[float]) -> list[BoxCounts]:
         """Score the labelled frames as the model would segment them with each threshold."""
-        probabilities, tracks = find_tracks(network, self._footage, MultiObjectTracking())
+        probabilities, tracks = find_tracks(network, self._footage, _TRACKING)
 
         def at(threshold: float, each: AnnotatedFrame) -> BoxCounts:
             kept = (it.boxes[each.index] for it in tracks if it.score > threshold and each.index in it.boxes)

@@ -34,8 +34,7 @@ _SMALL_PX = 32.0  # the teacher misses what is far smaller than its small object
 _TINY_PX = 10.0  # frames are enlarged only for objects below this
 _MAX_ENLARGEMENT = 1.5
 
-_THRESHOLDS = np.arange(0.25, 0.61, 0.025)
-LABELLED_THRESHOLDS = np.arange(0.3, 0.66, 0.025)
+THRESHOLDS = np.arange(0.25, 0.61, 0.025)
 _TOLERANCE = 0.01  # of F1
 
 _MIN_NEW_CAMERAS = 5  # with objects
@@ -99,9 +98,9 @@ def window_scores(
     The teacher's objects and the verified ones count as true, clutter as false, and undecided tracks not at all.
     A window without an object has 1 only while no clutter passes.
     """
-    counts = {kind: np.zeros(len(_THRESHOLDS)) for kind in ("known", "object", "unknown", "clutter")}
+    counts = {kind: np.zeros(len(THRESHOLDS)) for kind in ("known", "object", "unknown", "clutter")}
     for track, kind in judged:
-        counts[kind] += sum(frame in frames for frame in track.boxes) * (track.score > _THRESHOLDS)
+        counts[kind] += sum(frame in frames for frame in track.boxes) * (track.score > THRESHOLDS)
     num_known = sum(frame in frames for track in teacher for frame in track)
     num_objects = num_known + counts["object"][0]
     true = np.minimum(counts["known"], num_known) + counts["object"]
@@ -114,17 +113,17 @@ def window_scores(
 
 def choose_threshold(scores: Sequence[WindowScores]) -> float:
     """Return the middle one of the thresholds with about the best mean F1."""
-    return _middle_of_best(_THRESHOLDS, np.mean([each.detector for each in scores], 0))
+    return _middle_of_best(np.mean([each.detector for each in scores], 0))
 
 
 def labelled_threshold(counts: Iterable[Sequence[BoxCounts]]) -> float:
-    """Likewise, given the counts of each labelled excerpt at ``LABELLED_THRESHOLDS``."""
+    """Likewise, given the counts of each labelled excerpt at ``THRESHOLDS``."""
     pooled = [sum(each, BoxCounts()).mean_f1 for each in zip(*counts, strict=True)]
-    return _middle_of_best(LABELLED_THRESHOLDS, np.array(pooled))
+    return _middle_of_best(np.array(pooled))
 
 
-def _middle_of_best(thresholds: Float[np.ndarray, " n"], scores: Float[np.ndarray, " n"]) -> float:
-    good = thresholds[scores >= scores.max() - _TOLERANCE]
+def _middle_of_best(scores: Float[np.ndarray, " n"]) -> float:
+    good = THRESHOLDS[scores >= scores.max() - _TOLERANCE]
     return float(good[(len(good) - 1) // 2])
 
 
@@ -132,7 +131,7 @@ def matches_teacher(scores: Sequence[WindowScores], threshold: float) -> bool:
     """Return whether a one-sided t-test over several recordings shows a detector to be no worse than its teacher."""
     if sum(each.has_objects for each in scores) < _MIN_NEW_CAMERAS:
         return False
-    gains = np.array([np.interp(threshold, _THRESHOLDS, each.detector) - each.teacher for each in scores])
+    gains = np.array([np.interp(threshold, THRESHOLDS, each.detector) - each.teacher for each in scores])
     radius = stdtrit(len(gains) - 1, _CONFIDENCE) * gains.std(ddof=1) / len(gains) ** 0.5
     return bool(gains.mean() - radius > -_TOLERANCE)
 
@@ -153,16 +152,14 @@ def remember_field(detector: Detector, windows: Sequence[Window]) -> None:
 
 def resembling(windows: Sequence[Window], labelled: Sequence[Window], device: str) -> set[Window]:
     """Return the windows that show the video, the scenery or the set-up of a labelled one."""
+    sources = {each.clip.source for each in labelled}
+    if not (others := [each for each in windows if each.clip.source not in sources]):
+        return set(windows)
     memory = Detector(DetectorConfig()).to(device)
     remember_field(memory, labelled)
     memory.scenery.holds_on_same_setup.fill_(True)
     networks = Networks(segmenter=memory, default=cache(lambda: Networks(segmenter=memory, cue=_head(device))))
-    sources = {each.clip.source for each in labelled}
-    return {
-        window
-        for window in windows
-        if window.clip.source in sources or not why_unsuited([_thumbnail(window, window.frames[0])], memory, networks)
-    }
+    return set(windows) - {it for it in others if why_unsuited([_thumbnail(it, it.frames[0])], memory, networks)}
 
 
 def _head(device: str) -> Method:

@@ -61,10 +61,10 @@ class WindowMotion:
         return bool(fractions and np.median(fractions) > _MIN_CHANGED)
 
 
-def read_footage(window: Window, max_pixels: int) -> Footage:
-    """Return the frames of a window at about this size, with their plates."""
+def read_footage(window: Window, max_pixels: int, frames: Sequence[int] | None = None) -> Footage:
+    """Return the frames of a window, or some of them, at about this size and with their plates."""
     reader = FrameReader.of_clip(window.dataset, window.clip)
-    frames = window.frames
+    frames = frames or window.frames
     images = (np.ascontiguousarray(reader.read_image(0, frame).permute(1, 2, 0).numpy()) for frame in frames)
     duration = reader.read_seconds(0, frames[-1]) - reader.read_seconds(0, frames[0])
     return Footage(images, (len(frames) - 1) / duration if duration > 0 else FRAME_RATE, max_pixels)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from copy import deepcopy
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, pairwise
 from typing import TypeVar
 
@@ -107,6 +107,14 @@ class DetectorRounds(nn.Module):
         """The detector at the start of the present round, which a checkpoint must hold."""
         return self._labeller[0]
 
+    @cached_property
+    def _alike(self) -> set[Window]:
+        """The windows of the sample for which the labelled frames speak."""
+        device = str(self.detector.threshold.device)
+        return (
+            calibration.resembling(self._sample.training, list(self._annotated), device) if self._annotated else set()
+        )
+
     def batches(
         self, config: OptimisationConfig, start_step: int, rank: int = 0, world_size: int = 1
     ) -> Generator[tuple[int, Sample]]:
@@ -151,7 +159,7 @@ class DetectorRounds(nn.Module):
             return calibration.window_scores(labelled.judged, labelled.teacher, range(count))
 
         def count(window: Window) -> list[BoxCounts]:
-            return self._open_annotated(window).counts(network, calibration.LABELLED_THRESHOLDS)
+            return self._open_annotated(window).counts(network, calibration.THRESHOLDS)
 
         if self._annotated:
             excerpts = spread(list(self._annotated), _MAX_CALIBRATION_WINDOWS)
@@ -187,11 +195,11 @@ class DetectorRounds(nn.Module):
 
         def tracked(window: Window) -> WindowLabels:
             count = len(window.frames) if window in self._annotated else _num_trained(window)
-            return self._open_annotated(window).tracked(network, range(0, count, self._stride)), []
+            return self._open_annotated(window).tracked(network, count, self._stride), []
 
         excerpts = list(self._annotated)
         windows = self._sample.training
-        alike = calibration.resembling(windows, excerpts, str(self.detector.threshold.device)) if excerpts else set()
+        alike = self._alike
         covered = {(each.clip.video_id, each.clip.num_frames) for each in excerpts if not each.clip.shot}
         further = [it for it in windows if it in alike and (it.clip.video_id, it.clip.num_frames) not in covered]
         followed = [] if is_first else [*(each for each in excerpts if len(each.frames) > 1), *further]

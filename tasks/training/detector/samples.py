@@ -43,6 +43,7 @@ _SHRUNK = 0.25
 _WITHOUT_PLATE = 0.3  # so that appearance alone must do
 _WITH_CROWD = 0.7
 _WITH_GHOSTS = 0.1  # objects that have left, and that the plate still shows
+_WITH_LABELS = 0.2  # multiplies _SHRUNK and _WITH_CROWD: people's labels already show the small and the crowded objects
 
 # fractions of the crowds
 _SHRUNK_CROWD = 0.6
@@ -77,7 +78,7 @@ class RoundMaterial:
 
         Raises TrainingError if the temporary folder is full.
         """
-        self._num_annotated = num_annotated
+        self.num_annotated = num_annotated
         self._fraction = fraction
         self._descriptor, is_writer = _open_shared_file()
         weakref.finalize(self, os.close, self._descriptor)
@@ -102,8 +103,8 @@ class RoundMaterial:
     def draw(self, rng: np.random.Generator) -> LabelledFrame:
         """Return a random keyframe. However many pseudo-labels there are, they do not crowd out the others."""
         first, stop = 0, len(self)
-        if 0 < self._num_annotated < stop:
-            first, stop = (0, self._num_annotated) if rng.random() < self._fraction else (self._num_annotated, stop)
+        if 0 < self.num_annotated < stop:
+            first, stop = (0, self.num_annotated) if rng.random() < self._fraction else (self.num_annotated, stop)
         return self[first + int(rng.integers(stop - first))]
 
     def __getitem__(self, index: int) -> LabelledFrame:
@@ -158,12 +159,13 @@ class _Crop:
 def compose(material: RoundMaterial, side_px: int, rng: np.random.Generator) -> dict[str, np.ndarray]:
     """Return a sample for ``Detector.training_loss``."""
     keyframe = material.draw(rng)
-    crop = _crop(keyframe, side_px, rng)
+    altered = _WITH_LABELS if material.num_annotated else 1.0
+    crop = _crop(keyframe, side_px, rng, altered * _SHRUNK)
     has_plate = rng.random() > _WITHOUT_PLATE and not np.array_equal(crop.image, crop.plate)
     if material.cut_outs and rng.random() < _WITH_GHOSTS:
         for sprite, centre in _crowd(material.cut_outs, side_px, rng):
             _blend(crop.plate, sprite, centre - np.array(sprite.shape[1::-1]) / 2, min(1.0, rng.uniform(0.5, 1.5)))
-    if material.cut_outs and rng.random() < _WITH_CROWD:
+    if material.cut_outs and rng.random() < altered * _WITH_CROWD:
         for number, (sprite, centre) in enumerate(_crowd(material.cut_outs, side_px, rng), MAX_LABELS + 1):
             _paste(crop, sprite, centre, number, rng)
         if rng.random() < _BLURRED:
@@ -186,9 +188,9 @@ def compose(material: RoundMaterial, side_px: int, rng: np.random.Generator) -> 
     }
 
 
-def _crop(keyframe: LabelledFrame, side_px: int, rng: np.random.Generator) -> _Crop:
+def _crop(keyframe: LabelledFrame, side_px: int, rng: np.random.Generator, shrunk: float) -> _Crop:
     """Cut a square around a label, around clutter or anywhere. What lies outside the frame does not count."""
-    zoom = _log_uniform(rng, _MIN_ZOOM, 1) if rng.random() < _SHRUNK else math.exp(rng.normal(0, 0.15))
+    zoom = _log_uniform(rng, _MIN_ZOOM, 1) if rng.random() < shrunk else math.exp(rng.normal(0, 0.15))
     side = round(side_px / zoom)
     limits = np.array(keyframe.planes.shape[1::-1])
     draw = rng.random()

@@ -20,6 +20,9 @@ from tasks.training.plans import learns_from_labels, plan_training
 
 _FRACTION = "labels.fraction"
 _LABELLED_FRACTION = 0.5
+_RATE = "optimisation.learning_rate"
+_LABELLED_RATE = 6e-3  # few steps must move the network further than pseudo-labels do
+_MIN_OBJECTS_FOR_RATE = 80  # with fewer, the network forgets more than it learns
 _BATCH = "optimisation.global_batch_size"
 
 
@@ -69,11 +72,14 @@ def label_overrides(
 
     A model is not label-free either if one of the ``earlier`` ones that it starts or learns from was not.
     """
-    is_chosen = any(_FRACTION in flatten({key: value}) for key, value in overrides)
-    fraction = wanted.labels.fraction if is_chosen else _LABELLED_FRACTION * learns_from_labels(wanted)
-    count = sum(map(len, training_labels(pins).values())) if fraction else 0
+    chosen = {name for key, value in overrides for name in flatten({key: value})}
+    fraction = wanted.labels.fraction if _FRACTION in chosen else _LABELLED_FRACTION * learns_from_labels(wanted)
+    frames = [each for own in training_labels(pins).values() for each in own] if fraction else []
+    count = len(frames)
     num_frames = max([count, *(each.labels.num_frames for each in earlier)])
-    return [Override(_FRACTION, fraction if count else 0.0), Override("labels.num_frames", num_frames)]
+    is_rich = sum(len(each.objects) for each in frames) >= _MIN_OBJECTS_FOR_RATE
+    rate = [Override(_RATE, _LABELLED_RATE)] if is_rich and _RATE not in chosen else []
+    return [Override(_FRACTION, fraction if count else 0.0), Override("labels.num_frames", num_frames), *rate]
 
 
 def stored_gap_overrides(wanted: ExperimentConfig, pins: Sequence[DatasetPin]) -> list[Override]:
