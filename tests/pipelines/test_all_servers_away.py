@@ -132,6 +132,8 @@ def test_footage_and_training_are_whole_after_everything_was_away(
         assert run.info.status == "FINISHED"
         here = local_settings(tmp_path / "unbroken")
         unbroken = train(load_experiment("debug", EXPERIMENTS, OVERRIDES), dataset, snapshot.version, here)
-        assert curves(far, run.info.run_id) == curves(here, str(unbroken.run_id))
+        found = curves(far, run.info.run_id)  # the flow has also run the gate
+        trained = {name: curve for name, curve in found.items() if not name.startswith(("gate/", "camera/"))}
+        assert trained == curves(here, str(unbroken.run_id))
     finally:
         servers.down(settings)

@@ -206,7 +206,7 @@ def test_only_the_labelled_frames_and_all_classes_of_a_cvat_export_are_scored(tm
     rows = [f"{frame},{kind},{20 * kind - 15},5,8,12,1,{kind},1.0" for frame in (2, 5) for kind in (1, 2)]
     sequence = write_sequence(tmp_path / "train/road", np.zeros((9, SIDE, SIDE, 3), np.uint8), rows)
     (sequence / "gt/labels.txt").write_text("car\nlorry\n")
-    label_map = np.zeros((SIDE, SIDE), np.uint8)
+    label_map = np.zeros((SIDE, SIDE), np.uint16)
     label_map[4:16, 4:12], label_map[4:16, 24:32] = 1, 2
     (objects := tmp_path / "result/objects").mkdir(parents=True)
     for frame in range(9):

@@ -79,7 +79,7 @@ def test_commands_use_a_registered_model_on_a_node_with_its_own_home(cluster_add
     environment |= {"GWM_RAY_ADDRESS": cluster_address, "GWM_RUNS_URI": str(tmp_path / "runs")}
     for command in (
         f"segment {davis}/JPEGImages/480p/bear {davis}/JPEGImages/480p/dog --out {tmp_path}/out",
-        f"segment-dataset {dataset}",
+        f"segment-dataset --dataset {dataset}",
         f"evaluate --benchmark davis16 --root {davis}",
         f"evaluate --benchmark davis17 --root {davis}",
     ):
