@@ -75,7 +75,7 @@ def test_retrain_names_a_page_that_a_browser_can_open(monkeypatch: pytest.Monkey
     assert CliRunner().invoke(app, command).exit_code == 0  # although MLflow lacks the page
     for page in (b"first night", b"second night"):
         run.log_file("report/training.html", page)
-        path = CliRunner().invoke(app, command).stderr.partition("to see what changed, open ")[2].strip()
+        path = CliRunner().invoke(app, command).stderr.partition("to see what changed, open ")[2].splitlines()[0]
         assert Path(path) == Settings().home_path / "pages/cats/training.html"
         assert Path(path).read_bytes() == page
 

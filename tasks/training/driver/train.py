@@ -254,10 +254,10 @@ def _launch(job: TrainingJob, on_progress: ProgressCallback) -> None:
         require_flow(plan.pairs(job.run.datasets), reads, job.experiment.data)
     before_sigterm = checkpoint_before_sigterm(job.folder, job.attempt, job.settings.train_stop_seconds)
     if trains_in_process(plan, job.settings):
-        with before_sigterm:
-            num_threads = torch.get_num_threads() if os.environ.get("OMP_NUM_THREADS") else None
+        num_threads = torch.get_num_threads() if os.environ.get("OMP_NUM_THREADS") else None
         worker = WorkerContext(device=torch.device(select_device(job.settings)), num_threads=num_threads)
-        training_loop(job, worker, on_progress)
+        with before_sigterm:
+            training_loop(job, worker, on_progress)
         return
     from tasks.compute.cluster import ray_session  # Ray takes seconds to import, and is not needed to use a model
     from tasks.training.driver.ray_train import train_on_ray

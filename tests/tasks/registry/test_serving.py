@@ -46,6 +46,8 @@ from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.support.training_data import frame_of, local_settings, write_dataset
 
 NOT_FOR_SERVING = {
+    "defusedxml",
+    "supervision",
     *("onnx", "psycopg2-binary"),
     *("ray", "s3fs", "aiobotocore", "boto3"),
     *("prefect", "fastapi", "uvicorn", "sqlalchemy", "typer", "rich", "packaging", "wrapt", "socksio"),
