@@ -43,6 +43,8 @@ def inherited_overrides(trained: ExperimentConfig, preset: ExperimentConfig) -> 
     if isinstance(trained.method, DetectorConfig):  # these follow the present hardware and request
         del stored[_BATCH], stored["teacher.steps_per_keyframe"], stored["method.learns_from_head"]
     stored.pop("labels.num_frames", None)
+    if not trained.labels.fraction:  # its dataset may have got labels since
+        stored.pop(_FRACTION, None)
     if "teacher.preset" in stored:  # an alias may name a better teacher by now
         stored["teacher.preset"] = unpinned_teacher(str(stored["teacher.preset"]))
     return [Override(key, value) for key, value in stored.items() if value != shipped.get(key)]
