@@ -49,7 +49,7 @@ def run(folder: Path, *words: object) -> float:
 def score(folder: Path, field: Path, held_out: Sequence[str]) -> str:
     """Return the champion's F1 at an IoU of 0.5: the mean over the clips, and that of each."""
     options = ["--sequences", ",".join(held_out), "--model", _CHAMPION, "--json", "scores.json"]
-    run(folder, "evaluate", "--labels", field, *options, "--report", "scores.html")
+    run(folder, "evaluate", "--labels", field, *options, "--report", "report")
     scores = [100 * each["F1"] for each in json.loads((folder / "scores.json").read_text())["objects"]]
     return f"F1 {fmean(scores):.1f} ({', '.join(f'{each:.1f}' for each in scores)})"
 

@@ -147,7 +147,7 @@ class PatchFeatures(nn.Module):
         """Describe the object in the middle of each crop by the class token and by the mean of the central patches."""
         images = self._normalise(crops.to(self.vit.cls_token.device).float())
         whole, patches = self.vit.all_tokens(images, [len(self.vit.blocks)])
-        margin = patches.shape[1] // 4
+        margin = max(1, patches.shape[1] // 4)
         middle = patches[:, margin:-margin, margin:-margin].mean((1, 2))
         return torch.cat([F.normalize(whole, dim=1), F.normalize(middle, dim=1)], 1)
 

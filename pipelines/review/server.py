@@ -242,11 +242,13 @@ def _describe_state(opened: OpenClip, known_revision: int) -> dict[str, Any]:
     undone = clip.last_undone
     overview = opened.monitor.overview
     frames = edited_frames(corrections)
+    kinds = {number: kind for number, (kind, _) in clip.kinds(corrections).items()}
     return {
         "revision": revision,
         "changed": clip.changed_since(known_revision),
         "objects": [
             {"id": each, "name": name, "colour": object_colour(each), "spans": overview.spans.get(each, ())}
+            | ({"kind": kinds[each]} if each in kinds else {})
             for each, name in opened.objects()
         ],
         "measured": overview.progress,

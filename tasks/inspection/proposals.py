@@ -5,6 +5,7 @@ Their names lead back to their clips (``tasks/annotations/matching.py``), so the
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache
@@ -36,7 +37,8 @@ from tasks.visualisation.pictures import jpeg_bytes
 
 NUM_PROPOSED = 10
 
-_MIN_GAP_SECONDS = 0.5  # from a frame that is labelled already
+_MIN_GAP_SECONDS = 0.5  # from a frame that is labelled already, if the footage is long enough
+_SAME_SECONDS = 1e-3
 _JPEG_QUALITY = 95
 _NOTICE = "Model-labelled by gwm, to be corrected by a person."
 
@@ -51,14 +53,15 @@ def propose_frames(dataset: DatasetSnapshot, count: int = NUM_PROPOSED) -> list[
     labelled = read_annotations(dataset)
     budget = WINDOW_FRAMES * (count + len({each.excerpt.key for each in labelled}))
     windows = sample_windows([dataset], budget, shows_motion=cache(shows_motion)).windows
-    candidates = []
+    gaps = list[tuple[float, Window, TimedFrame]]()
     for window in sorted(windows, key=lambda each: each.key):
         reader = FrameReader.of_clip(window.dataset, window.clip)
         times = [each.seconds for each in labelled if each.excerpt.source == window.clip.source]
         frames = (TimedFrame(window.clip, index, reader.read_seconds(0, index)) for index in window.frames)
-        candidates += [(window, it) for it in frames if all(abs(it.seconds - at) > _MIN_GAP_SECONDS for at in times)]
-    if not candidates:
-        raise DatasetError(f"all footage of {dataset.uri} is labelled or close to a labelled frame: ingest more")
+        gaps += [(min((abs(it.seconds - at) for at in times), default=math.inf), window, it) for it in frames]
+    least = min(_MIN_GAP_SECONDS, max((gap for gap, _, _ in gaps), default=0) / 2)
+    if not (candidates := [(window, frame) for gap, window, frame in gaps if gap > max(least, _SAME_SECONDS)]):
+        raise DatasetError(f"all footage of {dataset.uri} is labelled: ingest more")
     return list(spread(candidates, count))
 
 

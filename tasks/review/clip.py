@@ -255,19 +255,23 @@ class ClipReview:
             self.is_reviewed = is_reviewed
         refresh_gallery(ResultFolder(location(self.folder.parent)))
 
+    def kinds(self, corrections: Sequence[Correction]) -> dict[int, tuple[str, float]]:
+        """Return the kinds that the model has given, with its confidence in them."""
+        kinds = {each.id: (each.kind, each.kind_confidence or 0.0) for each in self._prediction.objects if each.kind}
+        return with_split_parts(kinds, corrections)
+
     def _write_results(self, results: ResultFolder, on_frame: Callable[[int], None]) -> None:
         with self._lock:
             corrections = self.corrections
             effects = dict(self._effects)
         prediction = self._prediction
-        kinds = {each.id: (each.kind, each.kind_confidence or 0.0) for each in prediction.objects if each.kind}
         clip = CorrectedClip(
             num_frames=self.num_frames,
             size=self.size,
             ids=lambda frame: apply_corrections(self.predicted_ids(frame), frame, corrections, effects),
             names=object_names(corrections),
             confidence=with_split_parts({each.id: each.confidence for each in prediction.objects}, corrections),
-            kinds=with_split_parts(kinds, corrections),
+            kinds=self.kinds(corrections),
             record=review_record(corrections) if corrections else None,
             doubt=None if corrections else prediction.doubt,
         )

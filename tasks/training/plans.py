@@ -40,7 +40,7 @@ Pins = Sequence[DatasetPin]
 
 _MIN_KEYFRAMES = 30  # about ten seconds
 _LOGIT_SCALE = 0.25  # of the bundled head at the start of a training
-_LABELLED_STEPS = 350
+_LABELLED_STEPS = 300
 _STEPS_PER_LABELLED_FRAME = 10
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 

@@ -105,7 +105,7 @@ def test_labels_overrule_motion_and_decide_the_promotion(taught, tmp_path):
     assert "mismatch" not in run("decisions", "yard", "--replay")
 
     def scores(*model):
-        files = ["--json", tmp_path / "scores.json", "--report", tmp_path / "report.html"]
+        files = ["--json", tmp_path / "scores.json", "--report", tmp_path / "report"]
         run("evaluate", "--labels", taught.folder / "test", *model, *files)
         return json.loads((tmp_path / "scores.json").read_text())
 
@@ -113,7 +113,7 @@ def test_labels_overrule_motion_and_decide_the_promotion(taught, tmp_path):
     after = scores("--model", CHAMPION)
     assert min(after["averages"]["F1"], after["averages"]["right kinds"]) > 0.9
     assert after["labelled_frames"] == 3
-    assert "errors in yard7, frame" in (tmp_path / "report.html").read_text()
+    assert "errors in yard7, frame" in (tmp_path / "report/index.html").read_text()
 
 
 def test_kinds_are_in_every_output(taught, tmp_path):
@@ -174,6 +174,8 @@ def test_a_frame_that_is_confirmed_in_review_is_a_reason_to_retrain(taught, tmp_
         page = browser.new_page()
         page.goto(served.address)
         until(page, "document.querySelector('#tracks .chip')")
+        until(page, "[...document.querySelectorAll('#labels span')].some((each) => each.textContent.endsWith('ball'))")
+        shows(page, "#reviewed", "Mark frame as reviewed")
         page.click("#reviewed")
         shows(page, "#reviewed", "Reviewed")
         page.close()

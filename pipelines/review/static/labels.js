@@ -1,4 +1,4 @@
-// The id and name of each object, on top of its mask.
+// The id and the name or kind of each object, on top of its mask.
 
 const SMALL = 0.05; // fraction of the frame's width; a narrower object has its label above it, which would hide it
 
@@ -26,7 +26,7 @@ function anchors({ starts, ids }, width, height) {
 
 // `runs` are those of the frame that is shown, if any. Only `objects` get a label.
 export function renderLabels(container, runs, { w, h }, objects) {
-  const names = new Map(objects.map(({ id, name }) => [id, name]));
+  const names = new Map(objects.map(({ id, name, kind }) => [id, name || kind || ""]));
   const shown = runs ? anchors(runs, w, h).filter(({ id }) => names.has(id)) : [];
   container.replaceChildren(...shown.map(({ id, x, y, isSmall }) => {
     const label = document.createElement("span");

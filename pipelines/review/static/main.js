@@ -85,7 +85,9 @@ function render() {
   if (!state) { renderTexts(); return; }
   setText(byId("save"), saveText(view));
   byId("save").classList.toggle("main", isUnsaved(view));
-  setText(byId("reviewed"), state.reviewed ? "Reviewed" : "Mark clip as reviewed");
+  const isPhoto = player.times.length === 1;
+  document.body.classList.toggle("photo", isPhoto);
+  setText(byId("reviewed"), state.reviewed ? "Reviewed" : `Mark ${isPhoto ? "frame" : "clip"} as reviewed`);
   byId("reviewed").setAttribute("aria-pressed", state.reviewed);
   byId("new-object").setAttribute("aria-pressed", view.selected === NEW);
   setText(byId("fallback"), state.fallback);

@@ -102,11 +102,11 @@ export class Tracks {
     return element("div", { className: "row top" }, element("div", { className: "label soft", textContent: summary }), bar);
   }
 
-  createRow({ id, name, colour }) {
+  createRow({ id, name, kind, colour }) {
     const chip = button(id, `Select object ${id} to add to it, merge, split or delete it`, () => this.on.select(id));
     chip.className = "chip";
     chip.style.background = css(colour);
-    const input = element("input", { value: name, placeholder: `Name object ${id}…`, maxLength: 80, ariaLabel: `Name of object ${id}` });
+    const input = element("input", { value: name, placeholder: kind ?? `Name object ${id}…`, maxLength: 80, ariaLabel: `Name of object ${id}` });
     input.addEventListener("input", () => this.on.type());
     input.addEventListener("blur", () => this.on.name(id, input.value));
     input.addEventListener("keydown", (event) => { if (event.key === "Enter" || event.key === "Escape") input.blur(); });

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 _MAX_TRACKS = 48  # of a kind
 _SIDE_PX = 112
-_CROWD_SIDE_PX = 56  # takes a third of the time
+_CROWD_SIDE_PX = 42  # takes a sixth of the time, and the objects of a crowd are hardly larger
 _CROWD = 12  # objects per frame
 
 _View = tuple[AnnotatedFrame, Annotation]
