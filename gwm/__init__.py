@@ -73,6 +73,7 @@ def segment(
     model: str | Path | None = None,
     quick: bool = False,
     resting: bool = False,
+    subject: bool = False,
     sam2: bool = False,
     formats: str | Sequence[str] = (),
     objects: int | Sequence[int] = (),
@@ -104,6 +105,7 @@ def segment(
             ``models:/NAME/3``, ``runs:/ID`` or a folder. None uses the default pipeline.
         quick: Use the faster preset, which gives coarser masks.
         resting: Also segment stationary objects, such as people and animals that do not move.
+        subject: Segment only the main subject of each shot, as one object.
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
         formats: One or more formats to write in addition to the PNG masks: ``coco`` or ``ytvis`` (JSON), ``yolo``,
             ``mot`` (MOTChallenge text), ``csv`` (a row per object and frame), ``cutout`` (video with alpha),
@@ -128,7 +130,7 @@ def segment(
     """
     from gwm import arguments as check
 
-    flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
+    flags = check.as_flags(quick=quick, resting=resting, subject=subject, sam2=sam2)
     is_default = model is None or (isinstance(model, str) and not model)
     reference = None if is_default else check.as_path("model", model, check.MODEL)
     pixels = check.as_max_pixels(max_pixels)

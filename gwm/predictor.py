@@ -135,6 +135,7 @@ class Predictor:
         *,
         quick: bool = False,
         resting: bool = False,
+        subject: bool = False,
         sam2: bool = False,
         max_pixels: int | None = None,
     ) -> Predictor:
@@ -146,6 +147,7 @@ class Predictor:
                 with the name of a preset needs a ``Path`` or ``./``.
             quick: Use the faster preset, also with a model of the training preset ``things``.
             resting: Also segment stationary objects, such as people and animals that do not move.
+            subject: Segment only the main subject of each shot, as one object.
             sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
             max_pixels: As in `segment`.
 
@@ -155,7 +157,7 @@ class Predictor:
         """
         from gwm import arguments as check
 
-        flags = check.as_flags(quick=quick, resting=resting, sam2=sam2)
+        flags = check.as_flags(quick=quick, resting=resting, subject=subject, sam2=sam2)
         pixels = check.as_max_pixels(max_pixels)
         if isinstance(name, str) and name in _PRESETS:
             return cls(describe(None, pixels, **(flags | {"quick": flags["quick"] or name == "quick"})))

@@ -50,7 +50,7 @@ _COMMON_OPTIONS = {
     "train": {"--dataset", "--register", "--experiment", "--set"},
     "retrain": {"--dataset", "--register", "--labels", "--experiment", "--min-new", "--force"},
     "evaluate": {"--labels", "--benchmark", "--root", "--model", "--report", "--json"},
-    "segment": {"--out", "--model", "--quick", "--format", "--review"},
+    "segment": {"--out", "--model", "--subject", "--quick", "--format", "--review"},
     "watch": {"--out", "--model", "--record", "--keep"},
 }
 """The other options of these commands follow in a panel of their own."""

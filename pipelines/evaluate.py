@@ -44,6 +44,9 @@ FeatureSourceName = Annotated[str, one_of(FEATURE_NAMES)]
 _LEAST_IMAGES_FOR_RAY = 64  # with fewer images, starting Ray costs more than it saves
 _IMAGES_LISTED = 20  # the worst ones; the JSON has all
 
+_OF_SUBJECTS = ("davis16",)
+"""The benchmarks that annotate only the primary object of a video."""
+
 
 @flow(name="evaluate-model")
 def evaluate_model(
@@ -63,6 +66,7 @@ def evaluate_model(
     resting: bool = False,
     sam2: bool = False,
     footage: list[str] | None = None,
+    subject: bool | None = None,
 ) -> dict[str, Any]:
     """Score a model on annotated sequences or still images. Labels never influence the masks of the main score.
 
@@ -83,6 +87,7 @@ def evaluate_model(
         resting: Score ``gwm segment --resting``.
         sam2: Score ``gwm segment --sam2``, which is not label-free. Every score records it.
         footage: With the benchmark ``labels``: the videos and photos, unless they lie among the labels.
+        subject: Score ``gwm segment --subject``. By default it is used for davis16, if it applies to the model.
 
     Returns:
         The tables of scores and the ``headline``, which is the label-free mean J.
@@ -94,7 +99,9 @@ def evaluate_model(
         raise ConfigError(f"footage with {benchmark}: that benchmark has its own; leave it out")
     require_writable(json_file, report)
     scored = (find_model(model) if model else None, model or "no model", benchmark, root, sequences)
-    how: dict[str, Any] = {"crf": crf, "quick": quick, "resting": resting, "sam2": sam2}
+    if subject is None:
+        subject = benchmark in _OF_SUBJECTS and choose_preset(scored[0]).pipeline.uses_objectness
+    how: dict[str, Any] = {"crf": crf, "quick": quick, "resting": resting, "subject": subject, "sam2": sam2}
     if benchmark in OBJECT_BENCHMARKS:
         result = score_objects(*scored, json_file, report, footage or [], **how)
     else:

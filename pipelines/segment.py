@@ -46,6 +46,7 @@ def segment_footage(
     max_pixels: Natural | None = None,
     frame_rate: Annotated[float, Field(ge=0.01, le=1000)] | None = None,
     only: list[str] | None = None,
+    subject: bool = False,
 ) -> dict[str, Any]:
     """Segment videos, folders of frames, globs and images.
 
@@ -60,6 +61,7 @@ def segment_footage(
         weights: Path or URI of the estimator's weights.
         crf: Dense CRF preset that refines a trained model's masks. The default pipeline always refines its masks.
         resting: Also segment stationary objects.
+        subject: Segment only the main subject of each shot, as one object.
         min_size: Drop objects that cover a smaller fraction of the frame.
         min_seconds: Drop objects that are visible for a shorter time.
         objects: Ids of the objects that the formats cutout, green and rgba show; by default all.
@@ -83,6 +85,7 @@ def segment_footage(
         adapt_steps=adapt_steps,
         quick=quick,
         resting=resting,
+        subject=subject,
         sam2=sam2,
         crf=crf,
         max_pixels=max_pixels,

@@ -30,6 +30,7 @@ def segment_stored(
     redo: bool = True,
     allow_empty: bool = False,
     sam2: bool = False,
+    subject: bool = False,
 ) -> dict[str, Any]:
     """Segment all clips of a dataset that have no masks by the chosen method, and store the masks in the dataset.
 
@@ -38,6 +39,7 @@ def segment_stored(
         model: Reference of a trained model; by default the default pipeline runs.
         quick: Trade accuracy for speed.
         resting: Also segment stationary objects that could move, such as people and animals.
+        subject: Segment only the main subject of each shot, as one object.
         redo: Replace masks made by another version of the model, or by an earlier release.
         allow_empty: Succeed if there is no dataset yet, for schedules that start before the first ingest.
         sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
@@ -50,7 +52,8 @@ def segment_stored(
         return {"num_made": 0, "num_there": 0, "failed": {}, "warnings": {}}
     reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
-    result = segment_clips(dataset, choose_predictor(folder, reference, quick=quick, resting=resting, sam2=sam2), redo)
+    spec = choose_predictor(folder, reference, quick=quick, resting=resting, subject=subject, sam2=sam2)
+    result = segment_clips(dataset, spec, redo)
     publish_masks(result)
     return result
 

@@ -32,7 +32,7 @@ from tests.shared import SHARED
 
 _PAGE = ROOT / "docs/results.md"
 _UNDOCUMENTED = ("fly-overs", "moving-targets", "davis-150", "davis-train", "davis-objects")
-_FLAGS = ("quick", "resting", "sam2")
+_FLAGS = ("quick", "resting", "subject", "sam2")
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:

@@ -142,7 +142,7 @@ class FromMotion(Pipeline):
                 break
         if plan != self._plan(replace(facts, has_memory=True)):
             estimate = replace(estimate, needs_memory=bool)
-        result = _tracked(self.static_tracking, estimate, scene, networks)
+        result = self._result(estimate, scene, networks)
         if unfamiliar:
             result = replace(result, flagged_frames={**result.flagged_frames, UNFAMILIAR: len(chunk)})
         observer.on_progress(1.0)
@@ -151,6 +151,9 @@ class FromMotion(Pipeline):
     def _plan(self, facts: Facts) -> Plan:
         """Return the steps for a chunk. Without any, nothing is found."""
         return ()
+
+    def _result(self, estimate: Estimate, scene: Scene, networks: Networks) -> ChunkResult:
+        return _tracked(self.static_tracking, estimate, scene, networks)
 
     @property
     def _sampled_from_seconds(self) -> float:

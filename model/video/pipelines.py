@@ -14,6 +14,7 @@ from itertools import chain, islice
 from typing import ClassVar
 
 from model.masks.shapes import Image
+from model.masks.soft import resize_mask
 from model.video.cache import MeasurementCache
 from model.video.camera import CameraEstimation
 from model.video.chunk import ChunkResult, Networks, Observer
@@ -25,12 +26,13 @@ from model.video.cues.proposals import Proposals
 from model.video.cues.self_training import SelfTraining
 from model.video.cues.small_objects import SmallObjects
 from model.video.cues.steady import SteadyRegions
+from model.video.cues.subject import SubjectSelection
 from model.video.cues.trained import Photo, TrainedCue, learned_objects, main_object
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
 from model.video.from_motion import FromMotion
 from model.video.spool import ProbabilitySpool
-from model.video.steps.appearance import ApplyModel, CompleteByAppearance, CompleteByColour, model_of
-from model.video.steps.base import Facts, Plan, Step
+from model.video.steps.appearance import ApplyModel, CompleteByAppearance, CompleteByColour, KeepSubject, model_of
+from model.video.steps.base import Estimate, Facts, Plan, Scene, Step
 from model.video.steps.plate import AddSmallObjects, AddSteadyRegions, SubtractPlate, SubtractSampledPlate
 from model.video.steps.proposals import AddProposedObjects
 from model.video.steps.seeds import (
@@ -41,6 +43,8 @@ from model.video.steps.seeds import (
     SeedFromObjectness,
     SeedFromPlate,
 )
+from model.video.tracking.appearance import with_appearance
+from model.video.tracking.multi_object import one_track
 
 _MOVING_PART = 0.04  # of an object; where no other cue finds anything, it is enough that an animal turns its head
 _PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
@@ -67,6 +71,8 @@ class Default(FromMotion):
     """Finds objects in whole keyframes, and keeps those that move or change at some time."""
     adds_proposals: bool = True
     """Whether it also does so where other cues supply the seeds. That adds faint objects, and those that pause."""
+    subject: SubjectSelection | None = None
+    """Keeps only the main subject of a shot, as one object."""
     long_static_seconds: float = 0.0
     """From this duration on, a chunk with a static camera and at least 32 frames gets these cues only in the 24 frames
     of which its plate is made. Background subtraction alone segments the other frames."""
@@ -82,11 +88,29 @@ class Default(FromMotion):
             return super().segment(chain(first, rest), frame_rate, networks, observer)
         masks = ProbabilitySpool([photo.mask])
         observer.on_frames(1)
-        frames = [self.change.detection.resize(first[0])]
-        tracks = self.static_tracking.track_segments(masks, (1,), frames, _PHOTO_RATE, networks, photo.keyframes)
+        if self.subject:
+            masks = ProbabilitySpool(self.subject.followed(photo.mask[None], photo.mask[None], _PHOTO_RATE))
+            tracks = one_track(masks)
+        else:
+            frames = [self.change.detection.resize(first[0])]
+            tracks = self.static_tracking.track_segments(masks, (1,), frames, _PHOTO_RATE, networks, photo.keyframes)
         observer.on_progress(1.0)
         flagged = dict.fromkeys(photo.warnings, 1)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True, flagged_frames=flagged)
+
+    def _result(self, estimate: Estimate, scene: Scene, networks: Networks) -> ChunkResult:
+        if not self.subject:
+            return super()._result(estimate, scene, networks)
+        masks = ProbabilitySpool(resize_mask(each, estimate.camera.size) for each in estimate.coarse)
+        tracks = with_appearance(one_track(masks), estimate.keyframes, networks.instance_embedding)
+        return ChunkResult(
+            segments=masks,
+            tracks=tracks,
+            is_stills=scene.whole.is_stills,
+            warning=estimate.warning,
+            references=estimate.references,
+            needs_memory=estimate.needs_memory,
+        )
 
     def _segment_photo(self, image: Image, networks: Networks) -> Photo | None:
         """Return None if the image needs the steps of a video, which find every object that can move."""
@@ -124,6 +148,8 @@ class Default(FromMotion):
             steps.append(AddProposedObjects(proposals, self.objectness, uses_model_alone=cue is not None))
         if facts.has_plate and not facts.is_stills:
             steps.append(AddSteadyRegions(SteadyRegions()))
+        if self.subject:
+            steps.append(KeepSubject(self.subject))
         return tuple(steps)
 
     def _seed_steps(self, facts: Facts) -> Plan:
@@ -136,7 +162,7 @@ class Default(FromMotion):
             return (SeedFromPlate(),)
         if facts.has_strong_motion:
             return (SeedFromMotion(),)
-        if self._trained_cue(facts) and not (facts.camera_travels or facts.is_stills):
+        if self._trained_cue(facts) and self.adds_proposals and not (facts.camera_travels or facts.is_stills):
             return ()  # the model's proposals follow, and the other cues would only blur its small objects
         return (AddProposedObjects(replace(self.proposals, min_matched=_MOVING_PART), self.objectness),)
 

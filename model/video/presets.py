@@ -10,6 +10,7 @@ from model.errors import InputError
 from model.video.chunk import Pipeline
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.objectness import ObjectnessPrior
+from model.video.cues.subject import SubjectSelection
 from model.video.cues.trained import TrainedCue
 from model.video.detection import Detection
 from model.video.first_student import FirstStudentPipeline
@@ -62,9 +63,19 @@ class PredictorConfig:
         """Name of the network that brings human masks into the result; None for a label-free preset."""
         return "SAM 2" if self.sam2 else self.supervised_teacher
 
+    @property
+    def is_for_subject(self) -> bool:
+        """Whether it segments only the main subject."""
+        return isinstance(self.pipeline, Default) and self.pipeline.subject is not None
+
     def with_settings(self, **fields: Any) -> PredictorConfig:
         """Return a copy whose pipeline has these fields replaced, such as ``fusion=Fusion(threshold=0.5)``."""
         return replace(self, pipeline=replace(self.pipeline, **fields))
+
+    def for_subject(self) -> PredictorConfig:
+        """Return a copy of the default pipeline that segments only the main subject, without what looks for others."""
+        preset = self.with_settings(camera=None, small_objects=None, adds_proposals=False, subject=SubjectSelection())
+        return replace(preset, name=f"{self.name}-subject")
 
     def with_max_pixels(self, max_pixels: int) -> PredictorConfig:
         """Return a copy that analyses the frames of a static camera at about this many pixels, whatever they show.
@@ -87,8 +98,8 @@ class PredictorConfig:
             change = pipeline.change
             return self.with_settings(change=replace(change, detection=replace(change.detection, **fixed)))
         raise InputError(
-            f"max_pixels={max_pixels} does not apply to this model or to resting: expected the default pipeline, the "
-            "model realtime or a detector; leave it out"
+            f"max_pixels={max_pixels} does not apply to this model or to resting or subject: expected the default "
+            "pipeline, the model realtime or a detector; leave it out"
         )
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from pipelines.commands.options import JsonFile, Labels, OptionalModel, Quick, Resting, Sam2, with_options
+from pipelines.commands.options import JsonFile, Labels, OptionalModel, Quick, Resting, Sam2, Subject, with_options
 from pipelines.commands.tables import print_ignored_files, print_json, print_table, readable_bytes
 from tasks.base.errors import DatasetError, ErrorBudgetError, parse_reasons
 from tasks.base.options import IngestPolicy, RecipeRequest
@@ -107,6 +107,7 @@ def segment_dataset(
     model: OptionalModel = None,
     quick: Quick = False,
     resting: Resting = False,
+    subject: Subject = False,
     sam2: Sam2 = False,
 ) -> None:
     """Segment every clip of a dataset and store the masks in the dataset.
@@ -115,7 +116,7 @@ def segment_dataset(
     """
     from pipelines.segment_dataset import segment_stored
 
-    found = segment_stored(dataset, model=model, quick=quick, resting=resting, sam2=sam2)
+    found = segment_stored(dataset, model=model, quick=quick, resting=resting, subject=subject, sam2=sam2)
     print_table([{"clip": clip, "reason": reason} for clip, reason in found["failed"].items()], title="not segmented")
     warned = [{"clip": clip, "warning": warning} for clip, warning in found["warnings"].items()]
     print_table(warned, title="warnings (they name options of gwm segment)")

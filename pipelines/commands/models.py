@@ -138,6 +138,10 @@ def evaluate(
     crf: Annotated[str | None, typer.Option(help="Refine masks with a dense CRF before scoring: gwm or rcf.")] = None,
     quick: Annotated[bool, typer.Option("--quick", help="Score gwm segment --quick.")] = False,
     resting: Annotated[bool, typer.Option("--resting", help="Score gwm segment --resting.")] = False,
+    subject: Annotated[
+        bool | None,
+        typer.Option("--subject/--no-subject", help="Score gwm segment --subject; the default for davis16."),
+    ] = None,
     sam2: Annotated[bool, typer.Option("--sam2", help="Score gwm segment --sam2, which is not label-free.")] = False,
 ) -> None:
     """Score the default pipeline or a trained model on an annotated benchmark, or on your own labelled frames.
@@ -167,6 +171,7 @@ def evaluate(
         crf=crf,
         quick=quick,
         resting=resting,
+        subject=subject,
         sam2=sam2,
         footage=footage,
     )

@@ -32,6 +32,7 @@ OptionalModel = Annotated[
         "runs:/ID or a folder. Without it, the default pipeline is used."
     ),
 ]
+Subject = Annotated[bool, typer.Option("--subject", help="Segment only the main subject of each shot, as one object.")]
 Only = Annotated[
     str | None,
     typer.Option(help="Keep only these kinds of objects, such as car,lorry; needs a model that knows kinds."),

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from pipelines.commands.options import Only, OptionalModel, Quick, Resting, Sam2, split
+from pipelines.commands.options import Only, OptionalModel, Quick, Resting, Sam2, Subject, split
 from pipelines.commands.review import show
 from pipelines.commands.tables import print_ignored_files, print_table
 from tasks.base.options import ObjectOptions
@@ -31,6 +31,7 @@ def segment(
     out: Annotated[str, typer.Option(help="Output folder.")] = "segmented",
     quick: Quick = False,
     resting: Resting = False,
+    subject: Subject = False,
     sam2: Sam2 = False,
     formats: Annotated[
         list[str] | None,
@@ -94,7 +95,9 @@ def segment(
 
         reference = resolve_alias(model) if model else None
         folder = str(resolve_model(reference, load_settings())) if reference else None
-    spec = choose_predictor(folder, reference, adapt_steps=adapt, quick=quick, resting=resting, sam2=sam2, crf=crf)
+    spec = choose_predictor(
+        folder, reference, adapt_steps=adapt, quick=quick, resting=resting, subject=subject, sam2=sam2, crf=crf
+    )
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds, only=tuple(split(only) or ()))
     spec = replace(spec, limits=limits, max_pixels=max_pixels)
     decode = DecodeOptions(assumed_frame_rate=frame_rate)

@@ -152,6 +152,7 @@ class EvaluationReport:
         """What a reader of the scores has to know."""
         return (
             *self.benchmark.notes,
+            *(["only the main subject was segmented, as by --subject"] * self.job.preset.is_for_subject),
             *supervision_notes(self.job.preset.supervised_model, self.model.num_labelled_frames),
         )
 

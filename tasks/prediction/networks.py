@@ -25,7 +25,7 @@ from model.video import presets
 from model.video.chunk import Networks, Pipeline
 from model.video.detection import Detection
 from model.video.kinds import KindClassifier, KindPrototypes
-from model.video.pipelines import Guided
+from model.video.pipelines import Default, Guided
 from model.video.predictor import VideoPredictor
 from model.video.presets import DETECTOR, PredictorConfig
 from model.video.refinement import CrfRefinement
@@ -77,6 +77,7 @@ def choose_preset(
     *,
     quick: bool = False,
     resting: bool = False,
+    subject: bool = False,
     crf: str | None = None,
     sam2: bool = False,
     on_bytes: OnBytes | None = None,
@@ -90,21 +91,26 @@ def choose_preset(
         folder: a model's folder.
         quick: trade accuracy for speed.
         resting: also segment objects that never move.
+        subject: segment only the main subject of each shot.
         crf: name of the dense CRF parameters that refine the masks of a model.
         sam2: let SAM 2, which was trained on human masks, track the objects that the preset finds.
         on_bytes: receives the progress of the download.
 
     Raises:
-        InputError: if ``quick`` or ``resting`` does not apply to the model, and for ``crf`` with ``sam2``.
+        InputError: if ``quick``, ``resting`` or ``subject`` does not apply to the model, and for ``crf`` with ``sam2``.
         ConfigError, WeightsError: for ``resting`` without DINOv2, and for ``sam2`` without SAM 2.
     """
     if sam2:
         if crf:
             raise InputError(f"crf={crf} with sam2: the masks of SAM 2 skip the CRF, so leave one of the two out")
-        preset = choose_preset(folder, quick=quick, resting=resting, on_bytes=on_bytes)
+        preset = choose_preset(folder, quick=quick, resting=resting, subject=subject, on_bytes=on_bytes)
         fetch_weights(SAM2_WEIGHTS, on_bytes=on_bytes)
         tracking = Sam2Tracking(long_chunk_seconds=0.0) if quick else Sam2Tracking()
         return replace(preset, name=f"{preset.name}-sam2", sam2=tracking)
+    if (resting or subject) and folder is None:
+        _require_features("stationary objects are" if resting else "the main subject is", on_bytes)
+    if subject:
+        return _for_subject(choose_preset(folder, quick=quick, resting=resting, crf=crf, on_bytes=on_bytes))
     if folder is not None:
         method = read_experiment(location(folder)).method
         if resting and isinstance(method, DetectorConfig):
@@ -115,12 +121,23 @@ def choose_preset(
             fetch_weights(DINOV2_WEIGHTS, on_bytes=on_bytes)
             return _WITH_FLAGS["objectness"][resting][quick]
         except WeightsError as error:
-            if resting:
-                raise
             logger.warning("continuing without DINOv2 features, so the masks will be coarser: %s", error)
-    elif resting:
-        raise ConfigError("GWM_FEATURES=none: stationary objects are found by DINOv2 features, so set it to auto")
     return presets.NO_FEATURES_QUICK if quick else presets.NO_FEATURES
+
+
+def _for_subject(preset: PredictorConfig) -> PredictorConfig:
+    if not isinstance(preset.pipeline, Default):
+        raise InputError(
+            f"subject does not apply to a model that runs as {preset.name}: expected a model of the preset gwm or "
+            "things, or no model; leave one of the two out"
+        )
+    return preset.for_subject()
+
+
+def _require_features(what: str, on_bytes: OnBytes | None) -> None:
+    if Settings().features != "auto":
+        raise ConfigError(f"GWM_FEATURES=none: {what} found by DINOv2 features, so set it to auto")
+    fetch_weights(DINOV2_WEIGHTS, on_bytes=on_bytes)
 
 
 def preset_of_method(

@@ -131,8 +131,9 @@ def mask_method(spec: PredictorSpec) -> MaskMethod:
     ``motion`` if the objectness prior is off. The version is a prefix of the predictor's digest, after the release for
     the default pipeline and after the registry version for a registered model: ``4+51c0e7d2a9b3``.
     """
-    preset = spec.preset.name.removesuffix("-sam2")
+    preset = spec.preset.name.removesuffix("-sam2").removesuffix("-subject")
     pipeline, flags = _STORED_NAMES.get(preset, (preset, ""))
+    flags += " --subject" if spec.preset.is_for_subject else ""
     flags += " --sam2" if spec.preset.supervised_model else ""
     name = spec.reference or spec.folder or pipeline
     version = spec.digest[:_HASH_DIGITS]

@@ -10,6 +10,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.errors import InputError
+from model.masks.soft import resize_mask
 from model.memory import return_free_memory
 from model.methods.base import Method
 from model.video.cache import cached
@@ -18,6 +19,7 @@ from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.self_training import SelfTraining
+from model.video.cues.subject import SubjectSelection
 from model.video.cues.trained import TrainedCue
 from model.video.keyframes import Keyframes
 from model.video.masks import Cue, mask_area, motion_reliability
@@ -104,6 +106,23 @@ class ApplyModel(Step):
             cue = replace(cue, interval_seconds=len(scene.chunk) / scene.chunk.frame_rate)
         masks = cue.correct(scene.chunk, ProbabilitySpool(estimate.coarse), *inputs)
         return replace(estimate, coarse=torch.stack(list(masks.groups())))
+
+
+@dataclass(frozen=True)
+class KeepSubject(Step):
+    """Removes everything but the main subject of the shot."""
+
+    duration: ClassVar[int] = 1
+
+    selection: SubjectSelection
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        scene = context.scene
+        masks = estimate.coarse
+        if found := estimate.corrected:
+            masks = torch.stack([resize_mask(each, scene.motion.size) for each in found.masks.groups()])
+        inputs = (scene.motion.masks, estimate.keyframes, scene.chunk.flow, scene.chunk.frame_rate)
+        return replace(estimate, coarse=self.selection.select(masks, *inputs), corrected=None)
 
 
 def model_of(networks: Networks) -> Method:

@@ -196,6 +196,12 @@ class MultiObjectTracking:
         return [(sure[t], {linked(n, t): box for n, box in shown.items()}) for t, shown in enumerate(online)]
 
 
+def one_track(masks: ProbabilitySpool) -> ChunkTracks:
+    """Give the whole foreground one id."""
+    ids = RunLengthIds((each.numpy() > 0.5).astype(np.uint16) for each in masks.groups())
+    return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks.groups()), embeddings={})
+
+
 def _smoothed(path: dict[int, Box], frame_rate: float) -> Iterator[tuple[int, Box]]:
     """Fill the short gaps of a track, and yield the moving average of its boxes by frame."""
     boxes = dict(path)

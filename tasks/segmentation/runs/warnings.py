@@ -132,6 +132,7 @@ def empty_result_warning(summary: ClipSummary, findings: Findings, spec: Predict
         outcome = "no object was found"
     cause = _STATIC_CAUSE if findings.has_static_camera else _MOVING_CAUSE
     advice = _ADVICE.get(
-        spec.preset.name.removesuffix("-sam2"), "train a model on such footage and name it with --model"
+        spec.preset.name.removesuffix("-sam2").removesuffix("-subject"),
+        "train a model on such footage and name it with --model",
     )
     return f"{outcome} although the image changes; {cause}{advice}"

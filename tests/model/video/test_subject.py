@@ -1,0 +1,46 @@
+"""Which regions of a shot are its subject."""
+
+import torch
+
+from model.video.cues.subject import SubjectSelection, votes
+
+COUNT = 48
+RATE = 24.0
+
+
+def painted(*tracks):
+    """Each track is its frames, its top, its left in the first frame, its side, and its step."""
+    masks = torch.zeros(COUNT, 64, 160)
+    for frames, top, left, side, step in tracks:
+        for frame in frames:
+            masks[frame, top : top + side, left + step * frame :][:, :side] = 0.9
+    return masks
+
+
+def followed(masks, motion=None):
+    return SubjectSelection().followed(masks, masks if motion is None else motion, RATE)
+
+
+def test_something_large_that_passes_briefly_is_left_out():
+    subject = painted((range(COUNT), 4, 10, 12, 1))
+    torch.testing.assert_close(followed(subject + painted((range(20, 30), 30, 90, 32, 1))), subject)
+
+
+def test_of_two_that_last_the_one_that_moves_is_the_subject():
+    subject = painted((range(COUNT), 4, 10, 12, 1))
+    torch.testing.assert_close(followed(subject + painted((range(COUNT), 40, 100, 16, 0)), subject), subject)
+
+
+def test_the_parts_of_a_subject_stay_also_after_it_was_hidden():
+    frames = [*range(15), *range(30, COUNT)]
+    parts = painted((frames, 10, 10, 20, 1), (frames, 10, 33, 8, 1))
+    torch.testing.assert_close(followed(parts), parts)
+    assert not followed(torch.zeros_like(parts)).any()
+
+
+def test_what_is_foreground_only_for_a_while_is_outvoted():
+    kinds = torch.arange(36).reshape(6, 6) // 12  # the subject, a car, the road
+    features = torch.eye(3)[kinds].permute(2, 0, 1).expand(10, -1, -1, -1)
+    labels = (kinds == 0).float().repeat(10, 1, 1)
+    labels[:2] = (kinds < 2).float()
+    assert ((votes(features, labels) > 0) == (kinds == 0)).all()
