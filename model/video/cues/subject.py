@@ -75,9 +75,9 @@ class SubjectSelection:
 
 
 def _leaders(
-    regions: Sequence[Sequence[Region]], motion: Float[np.ndarray, "t h w"], reach_px: Sequence[float], cost: float
+    regions: Sequence[Sequence[Region]], motion: Float[np.ndarray, "t h w"], reach_px: Sequence[float], cost: int
 ) -> dict[int, Region]:
-    """Choose a region in each frame that has any, by the Viterbi algorithm. A jump to a distant one has a ``cost``.
+    """Choose a region in each frame that has any, by the Viterbi algorithm. A jump costs ``cost`` frames.
 
     Each frame counts the same, so something large that passes briefly does not outweigh the subject.
     """

@@ -113,18 +113,18 @@ def window_scores(
 
 def choose_threshold(scores: Sequence[WindowScores]) -> float:
     """Return the middle one of the thresholds with about the best mean F1."""
-    return _middle_of_best(np.mean([each.detector for each in scores], 0))
+    return _among_best(np.mean([each.detector for each in scores], 0), 0.5)
 
 
 def labelled_threshold(counts: Iterable[Sequence[BoxCounts]]) -> float:
-    """Likewise, given the counts of each labelled excerpt at ``THRESHOLDS``."""
+    """Return a high one of those, given the counts of each labelled excerpt at ``THRESHOLDS``."""
     pooled = [sum(each, BoxCounts()).mean_f1 for each in zip(*counts, strict=True)]
-    return _middle_of_best(np.array(pooled))
+    return _among_best(np.array(pooled), 0.75)  # frames that it was trained on show too few false tracks
 
 
-def _middle_of_best(scores: Float[np.ndarray, " n"]) -> float:
+def _among_best(scores: Float[np.ndarray, " n"], quantile: float) -> float:
     good = THRESHOLDS[scores >= scores.max() - _TOLERANCE]
-    return float(good[(len(good) - 1) // 2])
+    return float(good[int(quantile * (len(good) - 1))])
 
 
 def matches_teacher(scores: Sequence[WindowScores], threshold: float) -> bool:

@@ -1,8 +1,16 @@
 """Which regions of a shot are its subject."""
 
+import numpy as np
+import pytest
 import torch
 
+import gwm
 from model.video.cues.subject import SubjectSelection, votes
+from tasks.base.errors import ConfigError, InputError
+from tasks.prediction.spec import PredictorSpec
+from tasks.weights.bundled import GWM_MODEL
+from tests.model.video.staged_clips import CLIPS
+from tests.tasks.support.tiny_models import saved_model
 
 COUNT = 48
 RATE = 24.0
@@ -17,7 +25,7 @@ def painted(*tracks):
     return masks
 
 
-def followed(masks, motion=None):
+def followed(masks, motion="default"):
     return SubjectSelection().followed(masks, masks if motion is None else motion, RATE)
 
 
@@ -44,3 +52,23 @@ def test_what_is_foreground_only_for_a_while_is_outvoted():
     labels = (kinds == 0).float().repeat(10, 1, 1)
     labels[:2] = (kinds < 2).float()
     assert ((votes(features, labels) > 0) == (kinds == 0)).all()
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+@pytest.mark.parametrize(
+    ("clip", "model"), [("image", "default"), ("small object", "default"), ("static", "default"), ("static", str(GWM_MODEL))]
+)
+def test_the_van_is_the_one_object_with_any_camera(clip, model):
+    frames, truth = CLIPS[clip].render()
+    predictor = gwm.Predictor.from_pretrained(model, subject=True)
+    ids = np.stack([each.ids for each in predictor.predict(frames, fps=CLIPS[clip].frame_rate)])
+    assert ids.max() == 1
+    assert not ids[truth == 2].any()
+    assert ((ids > 0) & (truth == 1)).sum() > 0.75 * ((ids > 0) | (truth == 1)).sum()
+
+
+def test_it_is_refused_where_it_cannot_work(tmp_path):
+    with pytest.raises(ConfigError, match="the main subject is found by DINOv2"):
+        PredictorSpec.choose(subject=True)
+    with pytest.raises(InputError, match="subject does not apply to a model that runs as trained-method"):
+        PredictorSpec.choose(saved_model(tmp_path), subject=True)
