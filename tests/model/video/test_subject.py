@@ -25,7 +25,7 @@ def painted(*tracks):
     return masks
 
 
-def followed(masks, motion="default"):
+def followed(masks, motion=None):
     return SubjectSelection().followed(masks, masks if motion is None else motion, RATE)
 
 
