@@ -8,7 +8,7 @@ consecutive chunks, and refines the masks at full resolution.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
@@ -30,7 +30,7 @@ from model.video.cues.subject import SubjectSelection
 from model.video.cues.trained import Photo, TrainedCue, learned_objects, main_object
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
 from model.video.from_motion import FromMotion
-from model.video.spool import ProbabilitySpool
+from model.video.spool import FrameSpool, ProbabilitySpool
 from model.video.steps.appearance import ApplyModel, CompleteByAppearance, CompleteByColour, KeepSubject, model_of
 from model.video.steps.base import Estimate, Facts, Plan, Scene, Step
 from model.video.steps.plate import AddSmallObjects, AddSteadyRegions, SubtractPlate, SubtractSampledPlate
@@ -47,6 +47,7 @@ from model.video.tracking.appearance import with_appearance
 from model.video.tracking.multi_object import one_track
 
 _MOVING_PART = 0.04  # of an object; where no other cue finds anything, it is enough that an animal turns its head
+_LASTING = 0.75  # of the frames show a subject that the short plan has found
 _PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
 
 
@@ -84,6 +85,8 @@ class Default(FromMotion):
         rest = iter(images)
         first = list(islice(rest, 2))
         photo = self._segment_photo(first[0], networks) if len(first) == 1 else None
+        if photo is None and self.subject:
+            return self._segment_subject(self.subject, chain(first, rest), frame_rate, networks, observer)
         if photo is None:
             return super().segment(chain(first, rest), frame_rate, networks, observer)
         masks = ProbabilitySpool([photo.mask])
@@ -97,6 +100,29 @@ class Default(FromMotion):
         observer.on_progress(1.0)
         flagged = dict.fromkeys(photo.warnings, 1)
         return ChunkResult(segments=masks, tracks=tracks, is_stills=True, flagged_frames=flagged)
+
+    def _segment_subject(
+        self,
+        subject: SubjectSelection,
+        images: Iterable[Image],
+        frame_rate: float,
+        networks: Networks,
+        observer: Observer,
+    ) -> ChunkResult:
+        """Leave out the steps that look for further objects, unless the subject is so small that it needs them."""
+        stored = FrameSpool(as_jpeg=True)
+
+        def kept() -> Iterator[Image]:
+            for image in images:
+                stored.append(image)
+                yield image
+
+        short = replace(self, camera=None, small_objects=None, adds_proposals=False)
+        found = FromMotion.segment(short, kept(), frame_rate, networks, observer)
+        if _num_shown(found) >= _LASTING * len(stored):
+            return found
+        everything = replace(self, subject=None).segment(stored, frame_rate, networks, Observer())
+        return max(found, subject.among(everything, frame_rate), key=_num_shown)
 
     def _result(self, estimate: Estimate, scene: Scene, networks: Networks) -> ChunkResult:
         if not self.subject:
@@ -189,6 +215,10 @@ class Default(FromMotion):
 
     def _trained_cue(self, facts: Facts) -> TrainedCue | None:
         return None
+
+
+def _num_shown(found: ChunkResult) -> int:
+    return sum(bool(ids.any()) for ids in found.tracks.ids)
 
 
 def _sparser(proposals: Proposals, factor: int) -> Proposals:

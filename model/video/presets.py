@@ -73,9 +73,8 @@ class PredictorConfig:
         return replace(self, pipeline=replace(self.pipeline, **fields))
 
     def for_subject(self) -> PredictorConfig:
-        """Return a copy of the default pipeline that segments only the main subject, without what looks for others."""
-        preset = self.with_settings(camera=None, small_objects=None, adds_proposals=False, subject=SubjectSelection())
-        return replace(preset, name=f"{self.name}-subject")
+        """Return a copy of the default pipeline that segments only the main subject."""
+        return replace(self.with_settings(subject=SubjectSelection()), name=f"{self.name}-subject")
 
     def with_max_pixels(self, max_pixels: int) -> PredictorConfig:
         """Return a copy that analyses the frames of a static camera at about this many pixels, whatever they show.
@@ -98,7 +97,7 @@ class PredictorConfig:
             change = pipeline.change
             return self.with_settings(change=replace(change, detection=replace(change.detection, **fixed)))
         raise InputError(
-            f"max_pixels={max_pixels} does not apply to this model or to resting or subject: expected the default "
+            f"max_pixels={max_pixels} does not apply to this model or to resting: expected the default "
             "pipeline, the model realtime or a detector; leave it out"
         )
 

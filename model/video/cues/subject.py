@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 import cv2
 import numpy as np
@@ -14,11 +14,14 @@ from torch.nn import functional as F
 
 from model.masks.boxes import boxes_of, intersections
 from model.masks.regions import Region, components
-from model.video.chunk import frames_in
+from model.masks.run_length import RunLengthIds
+from model.masks.shapes import Mask
+from model.video.chunk import ChunkResult, frames_in
 from model.video.cues.fusion import propagated
 from model.video.cues.proposals import spread
 from model.video.flow import ChunkFlow
 from model.video.keyframes import Keyframes
+from model.video.spool import ProbabilitySpool
 
 _MOTION_WEIGHT = 3.0  # of a pixel that moves, beside its area
 _NUM_VOTERS = 8
@@ -58,24 +61,45 @@ class SubjectSelection:
     def followed(
         self, masks: Float[Tensor, "t h w"], motion: Float[Tensor, "t h w"], frame_rate: float
     ) -> Float[Tensor, "t h w"]:
-        """Keep the leading region of each frame, and those near it. A subject that is partly hidden keeps its size."""
-        regions = [components(mask.numpy() > 0.5, 1)[1] for mask in masks]
+        """Return the masks without the regions that are not the subject's."""
+        kept = masks.clone()
+        others = self._others((each.numpy() > 0.5 for each in masks), motion.numpy(), masks.shape[1:], frame_rate)
+        for mask, is_other in zip(kept.numpy(), others, strict=True):
+            mask[is_other] = 0
+        return kept
+
+    def among(self, found: ChunkResult, frame_rate: float) -> ChunkResult:
+        """Reduce a result with all moving objects to the one that leads."""
+        tracks = found.tracks
+        others = self._others((each > 0 for each in tracks.ids), None, tracks.ids[0].shape, frame_rate)
+        masks, ids = ProbabilitySpool(), RunLengthIds()
+        for soft, own, is_other in zip(found.segments.groups(), tracks.ids, others, strict=True):
+            masks.extend([soft * torch.from_numpy(~is_other)])
+            ids.append(((own > 0) & ~is_other).astype(np.uint16))
+        confidence = {1: max(tracks.confidence.values())} if tracks.confidence else {}
+        return replace(found, segments=masks, tracks=replace(tracks, ids=ids, confidence=confidence, embeddings={}))
+
+    def _others(
+        self, masks: Iterable[Mask], motion: np.ndarray | None, size: tuple[int, ...], frame_rate: float
+    ) -> Iterator[Mask]:
+        """Yield the regions of each frame that are far from its leading one. A partly hidden subject keeps its size."""
+        regions = [components(mask, 1)[1] for mask in masks]
         sizes_px = np.sqrt([max((each.area for each in own), default=0) for own in regions])
         radius = frames_in(self.switch_seconds, frame_rate)
-        reach_px = [self.reach * sizes_px[max(0, t - radius) : t + radius + 1].max() for t in range(len(masks))]
-        kept = masks.clone()
-        for frame, leader in _leaders(regions, motion.numpy(), reach_px, radius).items():
-            outside, others = np.ones(masks.shape[1:], np.uint8), np.zeros(masks.shape[1:], np.uint8)
-            outside[leader.box][leader.mask] = 0
-            distances_px = cv2.distanceTransform(outside, cv2.DIST_L2, 3)
-            for each in regions[frame]:
-                others[each.box][each.mask] = distances_px[each.box][each.mask].min() > reach_px[frame]
-            kept[frame].numpy()[cv2.dilate(others, _RIM) > 0] = 0
-        return kept
+        reach_px = [self.reach * sizes_px[max(0, t - radius) : t + radius + 1].max() for t in range(len(regions))]
+        leaders = _leaders(regions, motion, reach_px, radius)
+        for frame, own in enumerate(regions):
+            outside, others = np.ones(size, np.uint8), np.zeros(size, np.uint8)
+            if len(own) > 1:
+                outside[leaders[frame].box][leaders[frame].mask] = 0
+                distances_px = cv2.distanceTransform(outside, cv2.DIST_L2, 3)
+                for each in own:
+                    others[each.box][each.mask] = distances_px[each.box][each.mask].min() > reach_px[frame]
+            yield cv2.dilate(others, _RIM) > 0
 
 
 def _leaders(
-    regions: Sequence[Sequence[Region]], motion: Float[np.ndarray, "t h w"], reach_px: Sequence[float], cost: int
+    regions: Sequence[Sequence[Region]], motion: np.ndarray | None, reach_px: Sequence[float], cost: int
 ) -> dict[int, Region]:
     """Choose a region in each frame that has any, by the Viterbi algorithm. A jump costs ``cost`` frames.
 
@@ -84,7 +108,9 @@ def _leaders(
     totals, boxes = np.zeros(1), np.zeros((1, 4))
     origins = dict[int, np.ndarray]()
     for frame, own in filter(lambda each: each[1], enumerate(regions)):
-        mass = np.array([each.area + _MOTION_WEIGHT * motion[frame][each.box][each.mask].sum() for each in own])
+        mass = np.array([each.area for each in own], float)
+        if motion is not None:
+            mass += [_MOTION_WEIGHT * motion[frame][each.box][each.mask].sum() for each in own]
         grown = boxes_of(own) + reach_px[frame] * np.array([-1, -1, 1, 1])
         paths = totals[:, None] - cost * (intersections(boxes, grown) == 0) * bool(origins)
         origins[frame] = paths.argmax(0)

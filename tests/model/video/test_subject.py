@@ -56,7 +56,8 @@ def test_what_is_foreground_only_for_a_while_is_outvoted():
 
 @pytest.mark.usefixtures("pretrained_weights")
 @pytest.mark.parametrize(
-    ("clip", "model"), [("image", "default"), ("small object", "default"), ("static", "default"), ("static", str(GWM_MODEL))]
+    ("clip", "model"),
+    [("image", "default"), ("small object", "default"), ("static", "default"), ("static", str(GWM_MODEL))],
 )
 def test_the_van_is_the_one_object_with_any_camera(clip, model):
     frames, truth = CLIPS[clip].render()
@@ -65,6 +66,15 @@ def test_the_van_is_the_one_object_with_any_camera(clip, model):
     assert ids.max() == 1
     assert not ids[truth == 2].any()
     assert ((ids > 0) & (truth == 1)).sum() > 0.75 * ((ids > 0) | (truth == 1)).sum()
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+def test_a_subject_that_only_the_plate_shows_is_found():
+    frames, truth = CLIPS["faint"].render()
+    predictions = gwm.Predictor.from_pretrained("default", subject=True).predict(frames, fps=CLIPS["faint"].frame_rate)
+    ids = np.stack([each.ids for each in predictions])
+    assert ids.max() == 1
+    assert ((ids > 0) & (truth > 0)).sum() > 0.25 * ((ids > 0) | (truth > 0)).sum()
 
 
 def test_it_is_refused_where_it_cannot_work(tmp_path):
