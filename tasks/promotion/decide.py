@@ -7,6 +7,7 @@ large gain, and a few that agree by chance cannot show a small one.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -74,9 +75,8 @@ def _rules_out_loss(gains: Sequence[float], rule: GateRule) -> bool:
 def outcome_of(evidence: Evidence, rule: GateRule) -> Outcome:
     """Return worse if any kind of footage says so, and else better if new footage does, or the only kind there is."""
     if labels := evidence.labels:
-        return (
-            "no measurable difference" if abs(labels.gain) <= rule.margin else "better" if labels.gain > 0 else "worse"
-        )
+        is_better = labels.gain > _needed_gain(evidence, labels, rule)
+        return "better" if is_better else "worse" if labels.gain < -rule.margin else "no measurable difference"
     outcomes = {kind: difference.outcome for kind, difference in _differences(evidence, rule).items()}
     if "worse" in outcomes.values():
         return "worse"
@@ -126,10 +126,18 @@ def _decide_by_labels(evidence: Evidence, labels: LabelScores, rule: GateRule, f
         may_tie = labels.champion_has_learned
     else:
         may_tie = evidence.purpose == "cameras" or not evidence.challenges_trained
-    if labels.gain > rule.margin or labels.gain < -rule.min_gain:
+    needed = _needed_gain(evidence, labels, rule)
+    if labels.gain > needed or labels.gain < -rule.min_gain:
         return Decision(promote=labels.gain > 0, reason=facts)
-    demand = "it only has to be no worse" if may_tie else f"it has to gain {100 * rule.margin:g} points"
+    demand = (
+        "it only has to be no worse" if may_tie else f"it has to gain {100 * needed:.0f} points, so label more frames"
+    )
     return Decision(promote=may_tie, reason=f"{facts}; {demand}")
+
+
+def _needed_gain(evidence: Evidence, labels: LabelScores, rule: GateRule) -> float:
+    """A network learns a few objects by heart, so on its training frames it must gain a standard error more."""
+    return rule.margin + (0.0 if evidence.held_out else 0.5 / math.sqrt(max(1, labels.challenger.num_true)))
 
 
 def is_clear(evidence: Evidence, rule: GateRule, has_every_camera: bool = True) -> bool:

@@ -24,6 +24,7 @@ from model.video.keyframes import Keyframes
 from model.video.spool import ProbabilitySpool
 
 _MOTION_WEIGHT = 3.0  # of a pixel that moves, beside its area
+_HIDDEN_SECONDS = 0.3
 _NUM_VOTERS = 8
 _NUM_NEIGHBOURS = 3
 _RIM = np.ones((3, 3), np.uint8)
@@ -35,7 +36,7 @@ class SubjectSelection:
 
     reach: float = 0.35
     """Of a region's size. Within it lie its other parts, and the region itself in the next frame."""
-    switch_seconds: float = 0.3
+    switch_seconds: float = 1.5
     """Another region must lead for this long to become the subject."""
     min_margin: float = -0.2
     """By how much a patch may resemble the background of distant frames more than their subject, as a cosine."""
@@ -85,9 +86,9 @@ class SubjectSelection:
         """Yield the regions of each frame that are far from its leading one. A partly hidden subject keeps its size."""
         regions = [components(mask, 1)[1] for mask in masks]
         sizes_px = np.sqrt([max((each.area for each in own), default=0) for own in regions])
-        radius = frames_in(self.switch_seconds, frame_rate)
+        radius = frames_in(_HIDDEN_SECONDS, frame_rate)
         reach_px = [self.reach * sizes_px[max(0, t - radius) : t + radius + 1].max() for t in range(len(regions))]
-        leaders = _leaders(regions, motion, reach_px, radius)
+        leaders = _leaders(regions, motion, reach_px, frames_in(self.switch_seconds, frame_rate))
         for frame, own in enumerate(regions):
             outside, others = np.ones(size, np.uint8), np.zeros(size, np.uint8)
             if len(own) > 1:

@@ -211,13 +211,13 @@ def test_decisions_of_format_8_keep_their_rule(evidence, promote, reason):
 @pytest.mark.parametrize(
     ("gain", "challenger_has_learned", "champion_has_learned", "promote"),
     [
-        (4, True, False, True),
+        (9, True, False, True),
         (2, True, False, False),
         (-1, True, False, False),
         (0, True, True, True),
         (-1, True, True, False),
         (2, False, True, False),
-        (4, False, False, True),
+        (9, False, False, True),
     ],
 )
 @pytest.mark.parametrize("held_out", [False, True])
@@ -236,3 +236,14 @@ def test_labels_decide(gain, challenger_has_learned, champion_has_learned, promo
     assert decision.promote == promote
     assert f"F1 {70 + gain}.0 against 70.0 on 2 labelled frames with 100 objects" in decision.reason
     assert ("too few to hold any out" in decision.reason) != held_out
+
+
+@pytest.mark.parametrize(
+    ("num_objects", "held_out", "promote"), [(5, False, False), (5, True, True), (20, False, True)]
+)
+def test_a_few_objects_that_were_trained_on_prove_little(num_objects, held_out, promote):
+    own, other = (BoxCounts(num_objects, num_objects, (n,) * 3) for n in (num_objects, 4 * num_objects // 5))
+    learned = {"challenger_has_learned": True, "champion_has_learned": False}
+    labels = LabelScores(num_frames=3, challenger=own, champion=other, **learned)
+    decision = decide(replace(gains(), labels=labels, held_out=held_out), RULE)
+    assert (decision.promote, "label more frames" in decision.reason) == (promote, not promote)
