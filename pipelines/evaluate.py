@@ -94,9 +94,7 @@ def evaluate_model(
     """
     _require_adaptable(model, benchmark, adapt_steps)
     merging = MergingFeatures(name=features, weights=feature_weights, sha256=feature_sha256)
-    _require_applicable(benchmark, merging, network_size)
-    if footage and benchmark != "labels":
-        raise ConfigError(f"footage with {benchmark}: that benchmark has its own; leave it out")
+    _require_applicable(benchmark, merging, network_size, footage)
     require_writable(json_file, report)
     scored = (find_model(model) if model else None, model or "no model", benchmark, root, sequences)
     if subject is None:
@@ -124,8 +122,10 @@ def require_benchmark(benchmark: str | None, root: str | None) -> None:
         check_annotations(open_benchmark(benchmark, root))
 
 
-def _require_applicable(benchmark: str, merging: MergingFeatures, network_size: str) -> None:
+def _require_applicable(benchmark: str, merging: MergingFeatures, network_size: str, footage: list[str] | None) -> None:
     """Raise ConfigError for an option that would have no effect."""
+    if footage and benchmark != "labels":
+        raise ConfigError(f"footage with {benchmark}: that benchmark has its own; leave it out")
     if benchmark in OBJECT_BENCHMARKS and merging != MergingFeatures():
         raise ConfigError(f"features with {benchmark}: objects are scored as gwm segment finds them; leave them out")
     if (merging.weights and merging.name != "dino") or (merging.sha256 and not merging.weights):

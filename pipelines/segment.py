@@ -79,17 +79,8 @@ def segment_footage(
         return {"clips": [], "page": None, "num_rejected": 0, "ignored_files": {}, "hint": None}
     reference = pin_model_version(model) if model else None
     folder = find_model(reference) if reference else None
-    spec = choose_predictor(
-        folder,
-        reference,
-        adapt_steps=adapt_steps,
-        quick=quick,
-        resting=resting,
-        subject=subject,
-        sam2=sam2,
-        crf=crf,
-        max_pixels=max_pixels,
-    )
+    flags: dict[str, Any] = {"quick": quick, "resting": resting, "subject": subject, "sam2": sam2}
+    spec = choose_predictor(folder, reference, adapt_steps=adapt_steps, crf=crf, max_pixels=max_pixels, **flags)
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds, only=tuple(only or ()))
     decode = DecodeOptions(assumed_frame_rate=frame_rate)
     options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
