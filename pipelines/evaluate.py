@@ -122,7 +122,9 @@ def require_benchmark(benchmark: str | None, root: str | None) -> None:
         check_annotations(open_benchmark(benchmark, root))
 
 
-def _require_applicable(benchmark: str, merging: MergingFeatures, network_size: str, footage: list[str] | None) -> None:
+def _require_applicable(
+    benchmark: str, merging: MergingFeatures, network_size: str, footage: list[str] | None = None
+) -> None:
     """Raise ConfigError for an option that would have no effect."""
     if footage and benchmark != "labels":
         raise ConfigError(f"footage with {benchmark}: that benchmark has its own; leave it out")
