@@ -73,7 +73,8 @@ class SubjectSelection:
         """Reduce a result with all moving objects to the one that leads."""
         tracks = found.tracks
         others = self._others((each > 0 for each in tracks.ids), None, tracks.ids[0].shape, frame_rate)
-        masks, ids = ProbabilitySpool(), RunLengthIds()
+        masks = ProbabilitySpool()
+        ids = RunLengthIds()
         for soft, own, is_other in zip(found.segments.groups(), tracks.ids, others, strict=True):
             masks.extend([soft * torch.from_numpy(~is_other)])
             ids.append(((own > 0) & ~is_other).astype(np.uint16))
@@ -90,8 +91,9 @@ class SubjectSelection:
         reach_px = [self.reach * sizes_px[max(0, t - radius) : t + radius + 1].max() for t in range(len(regions))]
         leaders = _leaders(regions, motion, reach_px, frames_in(self.switch_seconds, frame_rate))
         for frame, own in enumerate(regions):
-            outside, others = np.ones(size, np.uint8), np.zeros(size, np.uint8)
+            others = np.zeros(size, np.uint8)
             if len(own) > 1:
+                outside = np.ones(size, np.uint8)
                 outside[leaders[frame].box][leaders[frame].mask] = 0
                 distances_px = cv2.distanceTransform(outside, cv2.DIST_L2, 3)
                 for each in own:
@@ -106,7 +108,8 @@ def _leaders(
 
     Each frame counts the same, so something large that passes briefly does not outweigh the subject.
     """
-    totals, boxes = np.zeros(1), np.zeros((1, 4))
+    totals = np.zeros(1)
+    boxes = np.zeros((1, 4))
     origins = dict[int, np.ndarray]()
     for frame, own in filter(lambda each: each[1], enumerate(regions)):
         mass = np.array([each.area for each in own], float)
@@ -115,11 +118,13 @@ def _leaders(
         grown = boxes_of(own) + reach_px[frame] * np.array([-1, -1, 1, 1])
         paths = totals[:, None] - cost * (intersections(boxes, grown) == 0) * bool(origins)
         origins[frame] = paths.argmax(0)
-        totals, boxes = paths.max(0) + mass / mass.max(), grown
+        totals = paths.max(0) + mass / mass.max()
+        boxes = grown
     leaders = {}
     state = int(totals.argmax())
     for frame, origin in reversed(origins.items()):
-        leaders[frame], state = regions[frame][state], int(origin[state])
+        leaders[frame] = regions[frame][state]
+        state = int(origin[state])
     return leaders
 
 
