@@ -287,6 +287,7 @@ def test_no_name_is_lost_and_no_click_after_it(page: Page, results: Path) -> Non
         page.get_by_text("Merge into").click()
         page.locator("#tracks .chip").last.click()
         shows(page, "#labels", "2 Vixen")
+        save(page)  # while the merge is on its way, the browser would ask before it reloads
 
         page.get_by_label("Name of object 2").fill("Cub")
         page.reload()
