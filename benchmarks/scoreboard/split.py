@@ -35,10 +35,12 @@ _RECORDINGS = {
     "tune": """
         7398 7434 9852 9866 9892 9908
         airplane048 bird019 helicopter011 bird001 bird036 helicopter001 i580 chute 0016e5
+        field vex s5 s1 reptile03 bear05 cheetah06 reptile07
     """,
     "check": """
         7117 7393 7482 7585 9898
         drone001 drone021 airplane007 drone043 close
+        cup s3 bear04 penguin04 cheetah05 penguin03
     """,
 }
 """The first word of a clip's name in the underwater sets and in ``FIELDS``, which counts as its camera."""
@@ -61,6 +63,12 @@ FIELDS = {
     "congestion": "i580_0000 i580_0122 i580_0244 i580_0366",
     "cattle": "chute_0030 chute_0120 chute_0210 chute_0300 chute_3109 close_3402 close_3460",
     "dashcam": "0016e5_0000 0016e5_0035",
+    "mice": "cup_0100 cup_0400 field_3400 field_3800",
+    "robots": "vex_1000 vex_1200 vex_1400",
+    "microscopy": "s1_0001 s3_0001 s5_0001",
+    "wildlife": """
+        bear04_0000 bear05_0000 cheetah05_0000 cheetah06_0000 penguin03_0000 penguin04_0000 reptile03_0000 reptile07_0000
+    """,
 }
 HALF_OF = {name: half for half, names in HALVES.items() for name in names.split()} | {
     name: half
