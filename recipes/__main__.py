@@ -18,12 +18,12 @@ from typing import Any
 
 from model.errors import GwmError
 from pipelines.runtime.environment import EXPERIMENTS, load_settings, prepare_environment
-from recipes import detector_network, foreground_network, instance_network
+from recipes import detector_network, foreground_network, instance_network, mask_refiner
 from recipes.click_network import train_click_network
+from recipes.cut_outs import read_images
 from recipes.data import uses_of_clips, verify_clips, write_excerpts
 from recipes.foreground_network import read_material, train_foreground_network
 from recipes.gwm_model import train_head
-from recipes.mask_refiner import train_mask_refiner
 from recipes.motion_model import SHORT_STAGES, STAGES, train_motion_model
 from recipes.object_features import train_object_features
 from tasks.base.errors import InputError
@@ -68,6 +68,7 @@ _RESUMABLE = {
     FOLLOWING_NETWORK.stem: foreground_network.NUM_STEPS,
     INSTANCE_NETWORK.stem: instance_network.NUM_STEPS,
     CLOSE_UP_NETWORK.stem: instance_network.NUM_STEPS,
+    MASK_REFINER.stem: mask_refiner.NUM_STEPS,
 }
 """With their numbers of steps."""
 _SHORT_CLIPS = 4
@@ -106,8 +107,6 @@ def run_recipe(
         raise InputError(f"{name} is trained on footage: give the folder of the clips in {manifest} with --footage")
     provenance["clips"] = clips = verify_clips(manifest, footage, _SHORT_CLIPS if short else None)
     files = [str(footage.absolute() / file) for file in clips]
-    if name == MASK_REFINER.stem:
-        return train_mask_refiner(files, target, provenance, *((_SHORT_COMPOSITES, _SHORT_STEPS) if short else ()))
     work = out / "work" / hashlib.sha256(json.dumps(clips).encode()).hexdigest()[:12]
     if name == GWM_MODEL.name:
         return _train_head(files, work, target, provenance)
@@ -135,10 +134,13 @@ def run_recipe(
 def _train_resumable(
     target: Path, uses: dict[str, str], work: Path, provenance: dict[str, Any], start: Path | None
 ) -> dict[str, float]:
-    """Train a network of background subtraction or an instance network on the files in ``uses``."""
+    """Train one of ``_RESUMABLE`` on the files in ``uses``."""
     num_steps = _SHORT_STEPS if provenance["short"] else _RESUMABLE[target.stem]
     origin = f"-{hashlib.sha256(start.read_bytes()).hexdigest()[:12]}" if start else ""
     checkpoint = work / f"{target.stem}{origin}-{num_steps}.pt"
+    if target.stem == MASK_REFINER.stem:
+        images = read_images(uses, work / "masks")
+        return mask_refiner.train_mask_refiner(*images, target, checkpoint, provenance, num_steps, start)
     if target.stem == FOLLOWING_NETWORK.stem:
         material = read_material(uses, work / "labels")
         return train_foreground_network(material, target, checkpoint, provenance, num_steps, start, follows=True)

@@ -21,7 +21,6 @@ from tasks.segmentation.results.relink import footage_of
 LabelledFrame = tuple[UInt8[np.ndarray, "H W 3"], UInt8[np.ndarray, "H W"]]
 """An RGB frame and its object ids; 0 is the background."""
 
-_PHOTO_STRIDE = 24  # frames
 _EXCERPT_FRAMES = 16
 _LEFT_OUT = "left out of recipes because"  # an optional column of a manifest
 
@@ -60,12 +59,6 @@ def uses_of_clips(manifest: Path) -> dict[str, str]:
     """Return the optional column ``use`` of a verified manifest by file name; see ``read_material``."""
     with manifest.open(newline="", encoding="utf-8-sig") as file:
         return {row["file"]: row.get("use", "video cut-outs") for row in csv.DictReader(file, restval="")}
-
-
-def read_photos(files: Sequence[str]) -> list[UInt8[np.ndarray, "H W 3"]]:
-    """Return every 24th frame of the clips."""
-    frames = (frame for item in discover(files).items for frame in iterate_frames(item))
-    return [frame.image for frame in frames if frame.index % _PHOTO_STRIDE == 0]
 
 
 def write_excerpts(files: Sequence[str], folder: Path) -> list[str]:

@@ -38,7 +38,7 @@ from model.precision import computes_bfloat16
 from model.segments import soft_iou
 from model.video.cues.trained import rois_around
 from model.video.predictor import FRAME_RATE, VideoPredictor
-from model.video.refinement import LearnedRefinement
+from model.video.refinement import LearnedRefinement, View
 from recipes.small_networks import cached_labels, train_network
 from recipes.smoke import with_smoke
 from tasks.base.errors import InputError
@@ -69,7 +69,7 @@ _MIN_SURE = 0.02  # of a photo
 _SURE_AT_REST = 0.98  # the probability from which a still part of a clip is a main object
 _RIDGE = 0.5
 _INNER_WEIGHT = 0.3  # of the background, except near the photo's border, where it is more certain
-_REFINEMENT = LearnedRefinement(object_side_px=60, min_side_px=0, adds_coarse_logits=True)  # coarse, to reach far
+_REFINEMENT = LearnedRefinement(object_side_px=60, min_side_px=0)  # coarse, to reach far
 _MIN_PART = 0.2  # of the largest region of a label
 
 _NUM_STEPS = 600  # of a round
@@ -224,7 +224,7 @@ def _with_an_object(soft: Float[Tensor, "h w"]) -> Float[Tensor, "h w"]:
 def _label(image: Image, soft: Float[Tensor, "h w"], predictor: VideoPredictor) -> Float[Tensor, "h w"]:
     """Return a mask that follows the image's edges, and has neither holes nor specks."""
     raised = resize_mask(_raised(soft), image.shape[:2])
-    mask = binary_fill_holes(_REFINEMENT.refine(image, raised, predictor.networks.refiner).numpy() > 0.5)
+    mask = binary_fill_holes(_REFINEMENT.refine(View(image), raised, predictor.networks.refiner).numpy() > 0.5)
     parts = components(mask, 1)[1]
     label = np.zeros(mask.shape, np.float32)
     for part in parts:

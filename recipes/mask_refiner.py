@@ -1,4 +1,4 @@
-"""Train ``MaskRefiner`` on synthetic close-ups, whose masks are exact.
+"""Train ``MaskRefiner`` on composed close-ups, whose masks are exact.
 
 At inference, the coarse mask is the fusion of motion and DINOv2's patches. Computing that takes much longer than
 a training step, so it is simulated, anew for every sample: the true mask with the errors that those stages make.
@@ -6,7 +6,8 @@ a training step, so it is simulated, anew for every sample: the true mask with t
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,47 +18,55 @@ from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
-from model.fitting import seeded
+from model.masks.shapes import Image
 from model.networks.mask_refiner import MaskRefiner
+from model.precision import computes_bfloat16
 from model.segments import soft_iou
+from model.video.motion_edges import motion_evidence
 from recipes.close_ups import SIDE_PX, CloseUp, distort, render_close_up, smooth_noise
-from recipes.data import read_photos
-from recipes.small_networks import save_network, train_network
+from recipes.cut_outs import CutOut
+from recipes.small_networks import train_resumably
 
-NUM_SCENES = 10000
-NUM_STEPS = 6000
+NUM_STEPS = 16_000
 _BATCH_SIZE = 8
-_LEARNING_RATE = 4e-3
+_NEW_SCENES = 2  # per step; each is replayed with other coarse masks
+_POOL_SCENES = 4000
 
 
 def train_mask_refiner(
-    files: Sequence[str],
+    photos: Sequence[Image],
+    cut_outs: Sequence[CutOut],
     path: Path,
+    checkpoint: Path,
     recipe: Mapping[str, Any],
-    num_scenes: int = NUM_SCENES,
     num_steps: int = NUM_STEPS,
+    start: Path | None = None,
 ) -> dict[str, float]:
-    """Train on close-ups whose textures are frames of the clips ``files``, and save the network to ``path``."""
-    photos = read_photos(files)
-    rng = np.random.default_rng(0)
-    scenes = [render_close_up(seed, photos) for seed in range(num_scenes)]
-    with seeded(0):
-        network = MaskRefiner().to(memory_format=torch.channels_last)
-        schedule = {"num_steps": num_steps, "learning_rate": _LEARNING_RATE, "warmup_steps": 50, "max_grad_norm": 2.0}
-        metrics = train_network(network, lambda: batch_loss(network, scenes, rng), **schedule)
-    save_network(network, path, {**recipe, "num_scenes": num_scenes, **schedule, **metrics})
-    return metrics
+    """Train from the last ``checkpoint``, or else from the weights ``start``, and save the network to ``path``."""
+    pool = deque[CloseUp](maxlen=_POOL_SCENES)
+
+    def losses(network: MaskRefiner, steps: range) -> Iterator[Tensor]:
+        for rng in map(np.random.default_rng, steps):
+            seeds = rng.integers(2**62, size=_NEW_SCENES if len(pool) > 400 else _BATCH_SIZE)
+            pool.extend(render_close_up(seed, photos, cut_outs) for seed in seeds)
+            yield batch_loss(network, pool, rng)
+
+    return train_resumably(MaskRefiner, losses, path, checkpoint, recipe, num_steps, start)
 
 
 def batch_loss(network: MaskRefiner, scenes: Sequence[CloseUp], rng: np.random.Generator) -> Tensor:
     """Return cross entropy plus soft IoU loss on a random batch, with flips and swapped colour channels."""
-    chosen = [scenes[index] for index in rng.integers(len(scenes), size=_BATCH_SIZE)]
     order = rng.permutation(3) if rng.random() < 0.5 else np.arange(3)
-    layers = [[*scene.image.transpose(2, 0, 1)[order], coarse_mask(scene, rng), scene.mask] for scene in chosen]
+    layers = []
+    for scene in (scenes[index] for index in rng.integers(len(scenes), size=_BATCH_SIZE)):
+        coarse = coarse_mask(scene, rng)
+        motion = motion_evidence(scene.image, coarse, scene.neighbours[: rng.choice(3, p=(0.35, 0.15, 0.5))])
+        layers.append([*scene.image.transpose(2, 0, 1)[order], coarse, *motion, scene.mask])
     batch = torch.from_numpy(np.array(layers, np.float32))
     batch = batch.flip(-1) if rng.random() < 0.5 else batch
-    logits = network(batch[:, :3], batch[:, 3])
-    masks = batch[:, 4]
+    with torch.autocast("cpu", torch.bfloat16, enabled=computes_bfloat16(torch.device("cpu"))):
+        logits = network(batch[:, :3], batch[:, 3], batch[:, 4:-1])
+    masks = batch[:, -1]
     overlap = soft_iou(logits.sigmoid(), masks)
     return 4 * F.binary_cross_entropy_with_logits(logits, masks) + ((1 - overlap) * masks.flatten(1).any(1)).mean()
 
@@ -71,7 +80,7 @@ def coarse_mask(scene: CloseUp, rng: np.random.Generator) -> NDArray[np.float32]
         2.2 * thickness + rng.uniform(-0.7, 0.5) + 0.35 * smooth_noise(rng, 5), rng.uniform(0, 0.25), 1
     )
     nearby = cv2.blur(mask, (int(rng.uniform(20, 80)),) * 2)
-    found += scene.side_effects * np.clip(rng.uniform(0, 12) * nearby, 0, rng.uniform(0.4, 1.1))
+    found += scene.side_effects * np.clip(rng.uniform(0, 12) * nearby, 0, rng.uniform(0.2, 0.9))
     if rng.random() < 0.25:  # a cue that is outvoted leaves a trace on bystanders and clutter
         found += rng.uniform(0, 0.2) * (1 - mask) * np.maximum(scene.bystanders, smooth_noise(rng, 6).clip(0, 1))
     found = distort(rng, found, 6, patch_px * rng.uniform(0.05, 0.4))

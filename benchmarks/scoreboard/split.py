@@ -67,7 +67,8 @@ FIELDS = {
     "robots": "vex_1000 vex_1200 vex_1400",
     "microscopy": "s1_0001 s3_0001 s5_0001",
     "wildlife": """
-        bear04_0000 bear05_0000 cheetah05_0000 cheetah06_0000 penguin03_0000 penguin04_0000 reptile03_0000 reptile07_0000
+        bear04_0000 bear05_0000 cheetah05_0000 cheetah06_0000 penguin03_0000 penguin04_0000
+        reptile03_0000 reptile07_0000
     """,
 }
 HALF_OF = {name: half for half, names in HALVES.items() for name in names.split()} | {

@@ -11,25 +11,30 @@ from torch.nn import functional as F
 
 from model.networks.small_unet import SmallUNet, folded
 
-_NUM_FEATURES = 11
+_NUM_FEATURES = 14
+_WIDTHS = (24, 48, 80, 128)
 _NUM_BINS = 16  # per axis of the colour histograms
 _CELL_PX = 8
 _WINDOW_CELLS = (3, 9)  # sides of the windows of the local colour means
 
 
 class MaskRefiner(SmallUNet):
-    """Sees an image, a coarse mask, and colour models fitted to that mask.
+    """Sees an image, a coarse mask, colour models fitted to that mask, and ``motion_evidence``.
 
-    It is trained on synthetic images with exact masks (``recipes/mask_refiner.py``), from which it learns to
+    It is trained on composites with exact masks (``recipes/mask_refiner.py``), from which it learns to
     complete thin parts and to remove shadows and background between limbs.
     """
 
     def __init__(self) -> None:
-        super().__init__(_NUM_FEATURES)
+        super().__init__(_NUM_FEATURES, _WIDTHS)
 
-    def forward(self, images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b h w"]) -> Float[Tensor, "b h w"]:
+    def forward(
+        self, images: Float[Tensor, "b 3 h w"], masks: Float[Tensor, "b h w"], motion: Float[Tensor, "b 3 h w"]
+    ) -> Float[Tensor, "b h w"]:
         """Return foreground logits for RGB images in 0..255 and soft masks, with sides that are multiples of 16."""
-        return self.logits(_features(images, masks[:, None])) + 4 * masks - 2
+        with torch.autocast(images.device.type, enabled=False):  # bfloat16 is too coarse for the colour models
+            features = torch.cat([_features(images, masks[:, None]), motion], 1)
+        return self.logits(features).float() + 4 * masks - 2
 
     def folded(self) -> MaskRefiner:
         """Return a faster copy for inference, whose first convolution also does the pixel unshuffling."""

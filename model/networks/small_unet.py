@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from copy import deepcopy
 from itertools import pairwise
 from typing import TypeVar
@@ -35,21 +36,21 @@ def folded(network: _Network) -> _Network:
 
 
 class SmallUNet(nn.Module):
-    """About 200 000 parameters. Pixel shuffling gives a full-resolution output at the cost of half the resolution."""
+    """Pixel shuffling gives a full-resolution output at the cost of half the resolution."""
 
-    def __init__(self, num_features: int) -> None:
+    def __init__(self, num_features: int, widths: Sequence[int] = WIDTHS) -> None:
         super().__init__()
-        first = WIDTHS[0]
-        last = WIDTHS[-1]
+        first = widths[0]
+        last = widths[-1]
         self.unshuffle: nn.Module = nn.PixelUnshuffle(2)
         self.stem = nn.Sequential(convolution(4 * num_features, first, 1), convolution(first, first))
         self.down = nn.ModuleList(
             nn.Sequential(convolution(fine, coarse, stride=2), convolution(coarse, coarse))
-            for fine, coarse in pairwise(WIDTHS)
+            for fine, coarse in pairwise(widths)
         )
         self.context = convolution(last, last, dilation=2)
-        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(WIDTHS))
-        self.up = nn.ModuleList(convolution(fine, fine) for fine in WIDTHS[:-1])
+        self.reduce = nn.ModuleList(nn.Conv2d(coarse, fine, 1) for fine, coarse in pairwise(widths))
+        self.up = nn.ModuleList(convolution(fine, fine) for fine in widths[:-1])
         self.head = nn.Conv2d(first, 4, 1)
 
     def logits(self, features: Float[Tensor, "b c h w"]) -> Float[Tensor, "b h w"]:

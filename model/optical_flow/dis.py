@@ -60,13 +60,14 @@ class DisEstimator:
 
     def flow(self, pairs: Sequence[tuple[object, object]]) -> Float[Tensor, "n 2 H W"]:
         """Return displacements in pixels from the first to the second gray image of each pair."""
-        flows = [self._flow_of_pair(first, second) for first, second in pairs]
+        flows = [self.flow_of_pair(first, second) for first, second in pairs]
         planes = torch.empty(len(flows), 2, *flows[0].shape[:2])
         for flow, plane in zip(flows, planes.numpy(), strict=True):
             np.copyto(plane, flow.transpose(2, 0, 1))
         return planes
 
-    def _flow_of_pair(self, first: object, second: object) -> Float[np.ndarray, "H W 2"]:
+    def flow_of_pair(self, first: object, second: object) -> Float[np.ndarray, "H W 2"]:
+        """Return the flow of one pair in OpenCV's layout."""
         if not isinstance(first, np.ndarray) or not isinstance(second, np.ndarray):
             raise InputError(
                 f"got a pair of {type(first).__name__}, {type(second).__name__}: expected results of encode()"

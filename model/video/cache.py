@@ -149,8 +149,8 @@ def segment_with_both(
     """Like ``segment_at``, followed by the result of ``second`` if that reads the same tokens."""
     one, other = (getattr(each, "network", None) for each in (first, second))
     if not (isinstance(one, DinoSegmenter) and isinstance(other, DinoSegmenter) and _source(one) == _source(other)):
-        return [segment_at(first, images, size, cache)]
-    tokens = _tokens(one, images, size, cache)
+        return [segment_at(first, images, size, cache, allows_bfloat16=True)]
+    tokens = _tokens(one, images, size, cache, True)
     return [each.decode(resize_input(images.to(tokens.device), size), tokens) for each in (one, other)]
 
 

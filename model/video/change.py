@@ -32,6 +32,7 @@ _PARALLAX = 2.0
 _BORDER_PX = 2  # of a moving camera's frames, where their blur differs from that of a plate that extends beyond them
 _MIN_NOISE_LEVELS = 0.15
 _PERSISTENCE_SECONDS = 0.08  # specks and glints are gone by then
+_BRIEF_WEIGHT = 0.15
 _PLATE_SECONDS = 1.0  # before and after a frame of a moving camera
 _NUM_MOVING_SAMPLES = 9
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
@@ -43,6 +44,13 @@ def changes(camera: CameraMotion, frames: Iterable[int], frame_rate: float) -> I
 
     The camera must be registered. A static stretch has one plate; a frame of a moving camera gets its own.
     """
+    return (lasting for lasting, _ in lasting_and_brief_changes(camera, frames, frame_rate))
+
+
+def lasting_and_brief_changes(
+    camera: CameraMotion, frames: Iterable[int], frame_rate: float
+) -> Iterator[tuple[Change, Change]]:
+    """Yield ``changes``, each with a weakened change that need not last. A ball in flight stands out even there."""
     frames = list(frames)
     for stretch in camera.stretches:
         if own := [stretch.frames.index(frame) for frame in frames if frame in stretch.frames]:
@@ -100,7 +108,7 @@ class _StretchChanges:
         to_half = np.array([[0.5, 0, -0.25], [0, 0.5, -0.25], [0, 0, 1]])
         self._poses = to_half @ np.array(poses) @ np.linalg.inv(to_half)
 
-    def of(self, positions: Iterable[int]) -> Iterator[Change]:
+    def of(self, positions: Iterable[int]) -> Iterator[tuple[Change, Change]]:
         count = len(self._stretch.frames)
         gap = round(_PERSISTENCE_SECONDS * self._frame_rate)
         plate_at = lru_cache(1)(self._plate)
@@ -117,7 +125,9 @@ class _StretchChanges:
                     change = np.minimum(change, cv2.dilate(change_at(other, view), _NEIGHBOURS))
             if not self._stretch.is_static:
                 change = np.pad(change[_BORDER_PX:-_BORDER_PX, _BORDER_PX:-_BORDER_PX], _BORDER_PX)
-            yield self._warped(change, view, position, np.zeros_like(change))
+            both = (change, _BRIEF_WEIGHT * change_at(position, view))
+            lasting, brief = (self._warped(each, view, position, np.zeros_like(each)) for each in both)
+            yield lasting, brief
 
     def _plate(self, view: int) -> _Plate:
         last = len(self._stretch.frames) - 1

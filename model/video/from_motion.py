@@ -29,6 +29,7 @@ from model.video.spool import FrameSpool, ProbabilitySpool
 from model.video.steps.base import Estimate, Facts, Plan, Scene, run_steps
 from model.video.tracking.appearance import with_appearance, with_parts_joined
 from model.video.tracking.multi_object import MultiObjectTracking
+from model.video.tracking.shadows import shadows
 
 logger = logging.getLogger(__name__)
 
@@ -241,6 +242,7 @@ def _tracked(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, ne
         tracks = tracking.without_scenery(
             tracks, known, chunk.frame_rate, estimate.changes, drops_unsure=bool(found.cells) and not chunk.is_stills
         )
+        tracks = tracks.without(set(shadows(tracks, found.camera)))
         if keyframes := estimate.keyframes:
             keyframes = replace(keyframes, indices=[round(index * interval) for index in keyframes.indices])
             tracks = with_parts_joined(tracks, keyframes, networks.instance_embedding)

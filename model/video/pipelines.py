@@ -20,6 +20,7 @@ from model.video.camera import CameraEstimation
 from model.video.chunk import ChunkResult, Networks, Observer
 from model.video.cues.colour import ColourSelfTraining
 from model.video.cues.fusion import Fusion
+from model.video.cues.in_place import MOVING_PART
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.pause_filling import PauseFilling
 from model.video.cues.proposals import Proposals
@@ -42,11 +43,11 @@ from model.video.steps.seeds import (
     SeedFromMotion,
     SeedFromObjectness,
     SeedFromPlate,
+    SeedInPlace,
 )
 from model.video.tracking.appearance import with_appearance
 from model.video.tracking.multi_object import one_track
 
-_MOVING_PART = 0.04  # of an object; where no other cue finds anything, it is enough that an animal turns its head
 _LASTING = 0.75  # of the frames show a subject that the short plan has found
 _PHOTO_RATE = 1.0  # frames per second; at the rate of a video, one detection would not confirm a track
 
@@ -172,7 +173,7 @@ class Default(FromMotion):
             steps.append(AddSmallObjects(self.small_objects, subtraction, self.static_tracking))
         if (cue or not is_proposed) and (proposals := self._later_proposals(facts)):
             steps.append(AddProposedObjects(proposals, self.objectness, uses_model_alone=cue is not None))
-        if facts.has_plate and not facts.is_stills:
+        if facts.has_plate and not facts.is_burst:
             steps.append(AddSteadyRegions(SteadyRegions()))
         if self.subject:
             steps.append(KeepSubject(self.subject))
@@ -184,13 +185,18 @@ class Default(FromMotion):
             return (SeedFromObjectness(self.objectness),)
         if facts.is_burst and facts.is_static:
             return SeedFromObjectness(self.objectness), KeepChangedSeeds()
+        in_place = (
+            () if facts.is_stills or (facts.camera_travels and not facts.has_plate) else (SeedInPlace(self.objectness),)
+        )
         if facts.has_plate:
-            return (SeedFromPlate(),)
+            return SeedFromPlate(), *in_place
         if facts.has_strong_motion:
-            return (SeedFromMotion(),)
+            return SeedFromMotion(), *in_place
         if self._trained_cue(facts) and self.adds_proposals and not (facts.camera_travels or facts.is_stills):
             return ()  # the model's proposals follow, and the other cues would only blur its small objects
-        return (AddProposedObjects(replace(self.proposals, min_matched=_MOVING_PART), self.objectness),)
+        return (
+            AddProposedObjects(replace(self.proposals, min_matched=MOVING_PART, trusts_camera=True), self.objectness),
+        )
 
     def _later_proposals(self, facts: Facts) -> Proposals | None:
         """Return the settings of the proposals that follow the other cues; None where they would change too little.

@@ -26,7 +26,7 @@ from model.video.chunk import ChunkResult, Networks, Observer, OnBatch, OnProgre
 from model.video.kinds import UNKNOWN, Kind, KindSampler
 from model.video.presets import PredictorConfig
 from model.video.realtime import StreamIdentities, StreamTracks
-from model.video.refinement import refine_all
+from model.video.refinement import View, refine_all, with_neighbours
 from model.video.spool import FrameSpool
 from model.video.tracking.identities import RemovedTracks
 
@@ -221,24 +221,24 @@ class VideoPredictor:
         probability = found.soft_mask * torch.from_numpy(~is_removed)
         return replace(found, probability=probability, mask=found.mask & ~is_removed, ids=found.ids * ~is_removed)
 
-    def _at_full_size(self, pairs: Iterable[tuple[_CoarseFrame, Image]]) -> Iterator[FramePrediction]:
+    def _at_full_size(self, pairs: Iterable[tuple[_CoarseFrame, View]]) -> Iterator[FramePrediction]:
         if self.config.refinement is None:
             return map(_upsampled, pairs)
         runs = groupby(pairs, lambda pair: pair[0].is_sharp)
         return chain.from_iterable(in_parallel(_upsampled, run) if sharp else self._refined(run) for sharp, run in runs)
 
-    def refine(self, image: Image, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
+    def refine(self, view: View, soft: Float[Tensor, "H W"]) -> Float[Tensor, "H W"]:
         """Return a soft mask of the image's size after the preset's refinement; unchanged if it has none."""
         refinement = self.config.refinement
-        return soft if refinement is None else refinement.refine(image, soft, self.networks.refiner)
+        return soft if refinement is None else refinement.refine(view, soft, self.networks.refiner)
 
-    def _refined(self, pairs: Iterable[tuple[_CoarseFrame, Image]]) -> Iterator[FramePrediction]:
+    def _refined(self, pairs: Iterable[tuple[_CoarseFrame, View]]) -> Iterator[FramePrediction]:
         waiting: deque[_CoarseFrame] = deque()
 
-        def masks() -> Iterator[tuple[Image, Tensor]]:
-            for coarse, image in pairs:
+        def masks() -> Iterator[tuple[View, Tensor]]:
+            for coarse, view in pairs:
                 waiting.append(coarse)
-                yield image, coarse.foreground
+                yield view, coarse.foreground
 
         refined = refine_all(self.config.refinement, masks(), self.networks.refiner)
         return in_parallel(lambda each: self._without_remnants(*each), ((waiting.popleft(), soft) for soft in refined))
@@ -284,8 +284,8 @@ class VideoPredictor:
                 )
 
 
-def _upsampled(pair: tuple[_CoarseFrame, Image]) -> FramePrediction:
-    coarse, image = pair
+def _upsampled(pair: tuple[_CoarseFrame, View]) -> FramePrediction:
+    coarse, (image, _) = pair
     if not isinstance(coarse.chunk.tracks, StreamTracks):
         return _prediction(coarse, resize_mask(coarse.foreground, image.shape[:2]))
     ids = np.zeros(image.shape[:2], coarse.own_ids.dtype)
@@ -314,12 +314,12 @@ def _prediction(
 
 def _with_images(
     coarse_frames: Iterator[_CoarseFrame], images: Iterable[Image], duplicates: Set[int]
-) -> Iterator[tuple[_CoarseFrame, Image]]:
+) -> Iterator[tuple[_CoarseFrame, View]]:
     coarse = None
-    for index, image in enumerate(images):
+    for index, view in enumerate(with_neighbours(images)):
         coarse = coarse if index in duplicates else next(coarse_frames, None)
         if coarse is None:  # the footage has grown since it was segmented
             return
-        yield coarse, image
+        yield coarse, View(view.image) if coarse.chunk.is_stills else view
     if next(coarse_frames, None) is not None:
         raise MissingFramesError("got fewer frames than were segmented: expected the same footage in both passes")

@@ -74,7 +74,11 @@ class PredictorConfig:
 
     def for_subject(self) -> PredictorConfig:
         """Return a copy of the default pipeline that segments only the main subject."""
-        return replace(self.with_settings(subject=SubjectSelection()), name=f"{self.name}-subject")
+        return (
+            self
+            if self.is_for_subject
+            else replace(self.with_settings(subject=SubjectSelection()), name=f"{self.name}-subject")
+        )
 
     def with_max_pixels(self, max_pixels: int) -> PredictorConfig:
         """Return a copy that analyses the frames of a static camera at about this many pixels, whatever they show.
@@ -105,7 +109,6 @@ class PredictorConfig:
 _FLOW = FlowConfig(estimator="dis", side_px=854, static_side_px=427, max_frame_rate=10.0, static_max_frame_rate=40.0)
 _COARSE = LearnedRefinement(object_side_px=110, min_side_px=0)
 _FULL: dict[str, Any] = {"flow": _FLOW, "refinement": LearnedRefinement()}
-_FUSED: dict[str, Any] = {**_FULL, "refinement": LearnedRefinement(adds_coarse_logits=True)}
 _QUICK: dict[str, Any] = {
     "flow": replace(_FLOW, estimator="dis-light", static_max_frame_rate=18.0),
     "refinement": _COARSE,
@@ -118,8 +121,11 @@ _QUICK_CUE: dict[str, Any] = {
     "model_proposals": replace(Guided().model_proposals, keyframe_seconds=0.5, num_patches=720),
 }
 
-DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FUSED))
+DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FULL))
 """Motion, an objectness prior and per-clip self-training."""
+
+SUBJECT = DEFAULT.for_subject()
+"""``--subject``: only the main subject."""
 
 QUICK = PredictorConfig(name="quick", pipeline=Default(**_QUICK, objectness=_FEWER_KEYFRAMES))
 """``--quick``: cheaper optical flow, fewer keyframes and a coarser refinement."""
@@ -130,7 +136,7 @@ DEFAULT_RESTING = PredictorConfig(name="default-resting", pipeline=Resting(**_FU
 QUICK_RESTING = PredictorConfig(name="quick-resting", pipeline=Resting(**_QUICK, objectness=_FEWER_KEYFRAMES))
 """Both options."""
 
-GUIDED = PredictorConfig(name="guided", pipeline=Guided(**_FUSED))
+GUIDED = PredictorConfig(name="guided", pipeline=Guided(**_FULL))
 """A model of the default training, as a cue of the default pipeline."""
 
 GUIDED_QUICK = PredictorConfig(name="guided-quick", pipeline=Guided(**_QUICK_CUE))

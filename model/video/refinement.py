@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
+from itertools import chain, pairwise
+from typing import NamedTuple
 
 import cv2
 import numpy as np
@@ -18,12 +20,27 @@ from model.masks.soft import resize_mask
 from model.networks.small_unet import SIZE_MULTIPLE
 from model.video.batching import batch_size, batches, in_parallel, run_batch, uses_batches
 from model.video.masks import as_tensor
+from model.video.motion_edges import motion_evidence
 
 _MAX_BATCH_PIXELS = 2**25  # of the frames that wait for the refiner on a GPU: 100 MB, or four frames of 4K
 
 _Box = tuple[slice, slice]
-_Crop = tuple[_Box, UInt8[Tensor, "3 _h _w"], Float[Tensor, "_h _w"]]
-"""A box in a frame, and the scaled image and mask in it. Their size differs from frame to frame."""
+_Crop = tuple[_Box, UInt8[Tensor, "3 _h _w"], Float[Tensor, "_h _w"], Float[Tensor, "3 _h _w"]]
+"""A box in a frame, and the scaled image, mask and motion evidence in it. Their size differs from frame to frame."""
+
+
+class View(NamedTuple):
+    """A frame, and those before and after it, whose motion shows the refiner what belongs to an object."""
+
+    image: Image
+    neighbours: Sequence[Image] = ()
+
+
+def with_neighbours(images: Iterable[Image]) -> Iterator[View]:
+    """Yield the view of each frame, which reads one frame ahead."""
+    for (before, image), (_, after) in pairwise(pairwise(chain([None], images, [None]))):
+        assert image is not None
+        yield View(image, [each for each in (before, after) if each is not None and each.shape == image.shape])
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,15 +57,12 @@ class LearnedRefinement:
     """Maximum area of the mask's scaled bounding box, which bounds the time."""
     margin_px: int = 40
     """Margin of the scaled crop. A mask cannot grow beyond it."""
-    adds_coarse_logits: bool = False
-    """Whether the coarse mask's logits are added to the network's, which alone erodes parts that have the colour of the
-    background."""
 
-    def refine(self, image: Image, soft: Float[Tensor, "H W"], network: nn.Module | None) -> Float[Tensor, "H W"]:
+    def refine(self, view: View, soft: Float[Tensor, "H W"], network: nn.Module | None) -> Float[Tensor, "H W"]:
         """Return the refined foreground probability. Without a network, a dense CRF takes its place."""
         if network is None:
-            return CrfRefinement(max_side_px=640).refine(image, soft)
-        crop = self._crop_around(image, soft)
+            return CrfRefinement(max_side_px=640).refine(view, soft)
+        crop = self._crop_around(view, soft)
         return self._pasted(soft.shape, crop, _logits(network, [crop])[0])
 
     def _pasted(
@@ -56,13 +70,11 @@ class LearnedRefinement:
     ) -> Float[Tensor, "H W"]:
         refined = torch.zeros(size)
         if crop and logits is not None:
-            box, _, coarse = crop
-            if self.adds_coarse_logits:
-                logits = logits + coarse.logit(0.02)
+            box, _, coarse, _ = crop
             refined[box] = resize_mask(_without_new_regions(logits, coarse), refined[box].shape).sigmoid()
         return refined
 
-    def _crop_around(self, image: Image, soft: Float[Tensor, "H W"]) -> _Crop | None:
+    def _crop_around(self, view: View, soft: Float[Tensor, "H W"]) -> _Crop | None:
         """Return the network's input, or None for an empty mask."""
         inside = (soft > 0.5).numpy().view(np.uint8)
         _, _, width, height = bounds = cv2.boundingRect(inside)
@@ -71,7 +83,9 @@ class LearnedRefinement:
         lowest, highest = (side / max(soft.shape) for side in (self.min_side_px, self.max_side_px))
         scale = max(lowest, self.object_side_px / np.count_nonzero(inside) ** 0.5)
         scale = min(scale, highest, (self.max_pixels / (width * height)) ** 0.5)
-        return _crop(image, soft, bounds, round(self.margin_px / scale), scale)
+        margin = round(self.margin_px / scale)
+        box, coarse, (image, *neighbours) = _crop((view.image, *view.neighbours), soft, bounds, margin, scale)
+        return box, as_tensor(image), coarse, torch.from_numpy(motion_evidence(image, coarse.numpy(), neighbours))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,20 +103,18 @@ class CrfRefinement:
     def __post_init__(self) -> None:
         crf_preset(self.preset)  # raises InputError for an unknown name
 
-    def refine(
-        self, image: Image, soft: Float[Tensor, "H W"], network: nn.Module | None = None
-    ) -> Float[Tensor, "H W"]:
+    def refine(self, view: View, soft: Float[Tensor, "H W"], network: nn.Module | None = None) -> Float[Tensor, "H W"]:
         """Return the refined foreground probability; ``network`` is ignored."""
         crf = _crf(self.preset)
         if self.max_side_px is None:
-            return crf.refine_mask(as_tensor(image), soft.cpu())
+            return crf.refine_mask(as_tensor(view.image), soft.cpu())
         refined = torch.zeros_like(soft)
         bounds = cv2.boundingRect((soft > 0.5).numpy().view(np.uint8))
         if bounds[2]:
             margin = round(self.margin_fraction * max(soft.shape))
             scale = min(1.0, self.max_side_px / max(soft.shape))
-            box, crop, coarse = _crop(image, soft, bounds, margin, scale)
-            refined[box] = resize_mask(crf.refine_mask(crop, coarse), soft[box].shape)
+            box, coarse, (image,) = _crop([view.image], soft, bounds, margin, scale)
+            refined[box] = resize_mask(crf.refine_mask(as_tensor(image), coarse), soft[box].shape)
         return refined
 
 
@@ -110,12 +122,12 @@ Refinement = LearnedRefinement | CrfRefinement
 
 
 def refine_all(
-    refinement: Refinement | None, frames: Iterable[tuple[Image, Float[Tensor, "_h _w"]]], network: nn.Module | None
+    refinement: Refinement | None, frames: Iterable[tuple[View, Float[Tensor, "_h _w"]]], network: nn.Module | None
 ) -> Iterator[Float[Tensor, "H W"]]:
     """Resize each mask to its image and refine it: one frame per core, or on a GPU in batches of equal crop size."""
 
-    def resized(frame: tuple[Image, Tensor]) -> tuple[Image, Tensor]:
-        return frame[0], resize_mask(frame[1], frame[0].shape[:2])
+    def resized(frame: tuple[View, Tensor]) -> tuple[View, Tensor]:
+        return frame[0], resize_mask(frame[1], frame[0].image.shape[:2])
 
     if refinement is None:
         yield from (resized(frame)[1] for frame in frames)
@@ -124,9 +136,9 @@ def refine_all(
     if network is None or not uses_batches(device) or not isinstance(refinement, LearnedRefinement):
         yield from in_parallel(lambda frame: refinement.refine(*resized(frame), network), frames)
         return
-    for batch in batches(frames, lambda frame: batch_size(device, frame[0].shape, _MAX_BATCH_PIXELS)):
+    for batch in batches(frames, lambda frame: batch_size(device, frame[0].image.shape, _MAX_BATCH_PIXELS)):
         crops = list(in_parallel(lambda frame: refinement._crop_around(*resized(frame)), batch))
-        sizes = [image.shape[:2] for image, _ in batch]
+        sizes = [view.image.shape[:2] for view, _ in batch]
         yield from in_parallel(
             lambda each: refinement._pasted(*each), zip(sizes, crops, _logits(network, crops), strict=True)
         )
@@ -142,20 +154,23 @@ def _without_new_regions(logits: Float[Tensor, "h w"], coarse: Float[Tensor, "h 
 def _logits(network: nn.Module, crops: Sequence[_Crop | None]) -> list[Float[Tensor, "h w"] | None]:
     samples = [crop[1:] for crop in crops if crop]
     device = next(network.parameters()).device
-    found = iter(run_batch(lambda images, masks: network(images.float(), masks), samples, device))
+    found = iter(run_batch(lambda images, *others: network(images.float(), *others), samples, device))
     return [next(found) if crop else None for crop in crops]
 
 
-def _crop(image: Image, soft: Float[Tensor, "H W"], bounds: Sequence[int], margin_px: int, scale: float) -> _Crop:
-    """Return the box around ``bounds`` (left, top, width, height), and the scaled image and mask in it.
+def _crop(
+    images: Sequence[Image], soft: Float[Tensor, "H W"], bounds: Sequence[int], margin_px: int, scale: float
+) -> tuple[_Box, Float[Tensor, "_h _w"], list[Image]]:
+    """Return the box around ``bounds`` (left, top, width, height), and the scaled mask and images in it.
 
     The sides are rounded to multiples of 16, which the network needs, and for which the CRF reuses its spatial kernel.
     """
     left, top, width, height = bounds
     box = np.s_[max(0, top - margin_px) : top + height + margin_px, max(0, left - margin_px) : left + width + margin_px]
     size = tuple(max(1, round(side * scale / SIZE_MULTIPLE)) * SIZE_MULTIPLE for side in soft[box].shape)
-    crop = cv2.resize(image[box], size[::-1], interpolation=cv2.INTER_AREA if scale <= 1 else cv2.INTER_LINEAR)
-    return box, as_tensor(np.asarray(crop, np.uint8)), resize_mask(soft[box], size)
+    interpolation = cv2.INTER_AREA if scale <= 1 else cv2.INTER_LINEAR
+    crops = [np.asarray(cv2.resize(each[box], size[::-1], interpolation=interpolation), np.uint8) for each in images]
+    return box, resize_mask(soft[box], size), crops
 
 
 @cache

@@ -32,6 +32,7 @@ from model.types import Segmentation
 from model.video.chunk import ChunkResult
 from model.video.flow import FrameBatch
 from model.video.predictor import VideoPredictor
+from model.video.refinement import View, with_neighbours
 from model.video.spool import ProbabilitySpool
 from tasks.evaluation.benchmarks.types import BenchmarkSequence
 from tasks.evaluation.page import PictureRow, draw_frames
@@ -258,16 +259,16 @@ def _score_choices(
     missing = [{groupings[each[row]] for each in chosen.values()} - set(known) for row, known in enumerate(scored)]
     rows = {frame: row for row, frame in enumerate(first.frames) if missing[row]}
 
-    def work() -> Iterator[tuple[int, tuple[int, ...], Tensor, NDArray[np.uint8] | None]]:
-        images = sequence.frames() if refinement and rows else repeat(None)
-        for frame, image in zip(range(max(rows, default=-1) + 1), images, strict=False):
+    def work() -> Iterator[tuple[int, tuple[int, ...], Tensor, View | None]]:
+        views = with_neighbours(sequence.frames()) if refinement and rows else repeat(None)
+        for frame, view in zip(range(max(rows, default=-1) + 1), views, strict=False):
             if frame in rows:
                 soft = _upsample(first.segments[rows[frame]], first.size)
-                yield from ((frame, group, group_mask(soft, group), image) for group in missing[rows[frame]])
+                yield from ((frame, group, group_mask(soft, group), view) for group in missing[rows[frame]])
 
-    def score(item: tuple[int, tuple[int, ...], Tensor, NDArray[np.uint8] | None]) -> tuple[int, FrameScores]:
-        frame, group, soft, image = item
-        soft = soft if image is None else predictor.refine(image, soft)
+    def score(item: tuple[int, tuple[int, ...], Tensor, View | None]) -> tuple[int, FrameScores]:
+        frame, group, soft, view = item
+        soft = soft if view is None else predictor.refine(view, soft)
         annotation = _read_annotation(sequence, frame)
         assert annotation is not None  # the first pass scored this frame
         return rows[frame], first.score(group, soft, *annotation)

@@ -19,6 +19,7 @@ from model.weights import load_state_dict, saved_source
 from pipelines.runtime.environment import EXPERIMENTS
 from recipes.__main__ import main
 from recipes.click_network import train_click_network
+from recipes.cut_outs import CutOut
 from recipes.data import verify_clips
 from recipes.detector_network import train_detector_network
 from recipes.foreground_network import read_material, train_foreground_network
@@ -197,9 +198,10 @@ def test_the_motion_model_is_the_mean_of_its_last_two_stages(tmp_path: Path) -> 
 
 
 @pytest.mark.minutes
-def test_the_refiner_learns_from_synthetic_scenes(results: Path, tmp_path: Path) -> None:
+def test_the_refiner_learns_from_composed_close_ups(tmp_path: Path) -> None:
     out = tmp_path / MASK_REFINER.name
-    metrics = train_mask_refiner([str(tmp_path / "red")], out, {}, num_scenes=4, num_steps=40)
+    image, ids = disc("red", 60)
+    metrics = train_mask_refiner([image], [CutOut(image, ids > 0)], out, tmp_path / "refiner.pt", {}, num_steps=40)
     assert metrics["last_loss"] < metrics["first_loss"]
     assert load_state_dict(out).keys() == load_state_dict(MASK_REFINER).keys()
 

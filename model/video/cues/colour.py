@@ -21,7 +21,7 @@ from model.precision import computes_bfloat16
 from model.threads import mapped
 from model.video.chunk import OnProgress
 from model.video.masks import mask_area, motion_reliability, otsu_threshold, recentre
-from model.video.refinement import CrfRefinement
+from model.video.refinement import CrfRefinement, View
 
 _SIZE_MULTIPLE = 32  # the U-Net downsamples five times
 _PREDICTION_BATCH_SIZE = 16
@@ -148,7 +148,7 @@ class ColourSelfTraining:
     def _refine(self, frames: list[Image], masks: Float[Tensor, "n h w"]) -> Float[Tensor, "n h w"]:
         def refine(pair: tuple[Image, Tensor]) -> Tensor:
             frame, mask = pair
-            return resize_mask(self.refinement.refine(frame, resize_mask(mask, frame.shape[:2])), mask.shape)
+            return resize_mask(self.refinement.refine(View(frame), resize_mask(mask, frame.shape[:2])), mask.shape)
 
         return torch.stack(list(mapped(refine, zip(frames, masks, strict=True), torch.get_num_threads())))
 

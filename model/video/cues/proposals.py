@@ -35,6 +35,8 @@ _MAX_KEYFRAMES = 300
 _MAX_REFERENCES = 24  # per keyframe
 _MIN_CANDIDATE = 0.1  # a patch of a lower probability is not matched
 _MIN_CHANGED = 0.25  # of a patch, for it to move
+_MIN_FOLLOWED_AREA = 0.03  # of the frame
+_ALWAYS = 0.85  # of a region's patches have a match, on average over the keyframes
 # In patches:
 _ROUND_TRIP = 2  # how far from a patch the match of its match may lie
 _RIM = 0.75  # a region within this radius is merely the blurred rim of a mask
@@ -128,6 +130,8 @@ class Proposals:
     """Fraction of a region's patches that must match moving ones, in its two best keyframes."""
     min_weak_motion: float = 0.09
     """Weak motion could be parallax, so a region needs this much in most keyframes."""
+    trusts_camera: bool = False
+    """Whether half of that is enough for a large region that the camera keeps in view throughout."""
 
     def keyframes(self, chunk: Chunk) -> list[int]:
         """Return the indices of the keyframes, from the first frame to about the last."""
@@ -152,7 +156,9 @@ class Proposals:
             weights = resize_area(region.astype(np.float32), own.is_candidate.shape)[own.is_candidate]
             weights /= weights.sum() + 1e-6
             moves_at_times = np.sort(moving @ weights)[-2:].min() > self.min_matched
-            is_kept[label] = moves_at_times or np.median(weak @ weights) > self.min_weak_motion
+            is_subject = self.trusts_camera and region.mean() > _MIN_FOLLOWED_AREA
+            is_followed = is_subject and np.mean([(at >= 0) @ weights for at in matches]) > _ALWAYS
+            is_kept[label] = moves_at_times or np.median(weak @ weights) > self.min_weak_motion / (1 + is_followed)
             is_kept[label] &= own.logits[region].max() > self.min_peak_logit + self.logit_offset
         return is_kept[labels]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from copy import deepcopy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import torch
 from jaxtyping import Float
@@ -17,7 +17,7 @@ from model.video.chunk import Chunk, Networks
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.keyframes import Keyframes
 from model.video.masks import Cue, logit_mean
-from model.video.refinement import LearnedRefinement, Refinement, refine_all
+from model.video.refinement import Refinement, View, refine_all
 
 
 class _SharedDropout(nn.Dropout):
@@ -25,6 +25,11 @@ class _SharedDropout(nn.Dropout):
 
     def forward(self, inputs: Tensor) -> Tensor:
         return inputs * super().forward(torch.ones_like(inputs[:1]))
+
+
+def _view(chunk: Chunk, frame: int) -> View:
+    near = () if chunk.is_stills else (frame - 1, frame + 1)
+    return View(chunk.images[frame], [chunk.images[each] for each in near if 0 <= each < len(chunk)])
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,8 +66,6 @@ class SelfTraining:
 
         The refined masks themselves, as a third cue, cost 0.5 J.
         """
-        if isinstance(refinement, LearnedRefinement):  # the pseudo-labels should add what the priors do not know
-            refinement = replace(refinement, adds_coarse_logits=False)
         features = keyframes.features
         with seeded(0):
             initial = ObjectnessHead(features.shape[1]).to(features.device)
@@ -78,7 +81,7 @@ class SelfTraining:
             return Cue(keyframes.to_masks(logits.sigmoid()), prior.weight)
 
         first = learned((keyframes.to_patches(logit_mean(priors)) > self.first_threshold).float())
-        frames = zip((chunk.images[index] for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
+        frames = zip((_view(chunk, index) for index in keyframes.indices), logit_mean([*priors, first]), strict=True)
         refined = zip(refine_all(refinement, frames, networks.refiner), keyframes.rois, strict=True)
         labels = torch.empty_like(keyframes.objectness)  # a list would fragment the heap
         for label, (mask, roi) in zip(labels, refined, strict=True):

@@ -14,18 +14,18 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks.regions import Region
 from model.masks.resize import resize_area, resize_linear
-from model.video.change import changes
+from model.video.change import lasting_and_brief_changes
 from model.video.chunk import ChunkMasks, Observer, OnProgress
 from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
 from model.video.cues.small_objects import SmallObjects, with_small_objects
-from model.video.cues.steady import SteadyRegions
+from model.video.cues.steady import ChangedRegion, SteadyRegions
 from model.video.spool import ProbabilitySpool
 from model.video.steps.base import Context, Estimate, Step
 from model.video.tracking.multi_object import MultiObjectTracking
 
 _STEADY_PROBABILITY = 0.9
+_MIN_KNOWN = 0.3  # of a brief change; the network marks mere specks of an object that is so fast
 
 
 @dataclass(frozen=True)
@@ -110,11 +110,11 @@ class AddSteadyRegions(Step):
         if (found := estimate.corrected) is None:  # a close-up, which is measured again
             return estimate
         chunk = context.scene.whole
-        by_frame = defaultdict[int, list[Region]](list)
+        by_frame = defaultdict[int, list[ChangedRegion]](list)
         for frames in (each.frames for each in chunk.camera.stretches if each.frames.start in found.sharp_frames):
-            changed = zip(frames, changes(chunk.camera, frames, chunk.frame_rate), strict=True)
+            changed = zip(frames, lasting_and_brief_changes(chunk.camera, frames, chunk.frame_rate), strict=True)
             for sighting in chain.from_iterable(self.regions.tracks(changed, chunk.frame_rate)):
-                by_frame[sighting.frame].append(sighting.region)
+                by_frame[sighting.frame].append(sighting)
         if not by_frame:
             return estimate
         size = tuple(side // 2 for side in chunk.camera.size)
@@ -122,13 +122,15 @@ class AddSteadyRegions(Step):
         return replace(estimate, corrected=replace(found, masks=ProbabilitySpool(masks)))
 
 
-def _with_regions(mask: Float[Tensor, "H W"], regions: Sequence[Region], size: tuple[int, ...]) -> Float[Tensor, "H W"]:
-    """Add those regions of a frame of ``size`` that do not touch the mask, whose outlines are better."""
+def _with_regions(
+    mask: Float[Tensor, "H W"], regions: Sequence[ChangedRegion], size: tuple[int, ...]
+) -> Float[Tensor, "H W"]:
+    """Add those regions of a frame of ``size`` that the mask has missed. Elsewhere its outlines are better."""
     if not regions:
         return mask
     is_known = resize_area((mask.numpy() > 0.5).astype(np.float32), size) > 0
     added = np.zeros(size, np.float32)
-    for region in regions:
-        if not is_known[region.box][region.mask].any():
+    for _, region, _, is_brief in regions:
+        if is_known[region.box][region.mask].mean() <= _MIN_KNOWN * is_brief:
             added[region.box][region.mask] = _STEADY_PROBABILITY
     return torch.maximum(mask, torch.from_numpy(resize_linear(added, mask.shape)))

@@ -12,15 +12,19 @@ from jaxtyping import Float
 from torch import Tensor
 
 from model.masks.resize import resize_area
-from model.masks.shapes import Image
+from model.masks.shapes import Image, Mask
 from model.video.background import VISIBLE_CHANGE, difference, match_exposure
 from model.video.cues.background_subtraction import confirmed_motion
 from model.video.cues.fusion import propagate_keyframes
+from model.video.cues.in_place import bodies, turning
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.pause_filling import PauseFilling
+from model.video.cues.proposals import spread
 from model.video.masks import otsu_threshold, recentre
 from model.video.steps.base import Context, Estimate, Step
+from model.video.tracking.detection import detect
 
+_NUM_PLACES = 3  # keyframes in which an object must have the same place
 _MIN_CHANGED_FRACTION = 0.25  # of an object's pixels; somebody who passes a parked car covers less of it
 
 
@@ -60,6 +64,34 @@ class SeedFromObjectness(Step):
         objectness = keyframes.to_masks(keyframes.objectness)
         threshold = min(max(otsu_threshold(objectness), self.prior.min_stationary_threshold), 0.5)
         return replace(estimate, coarse=propagate_keyframes(recentre(objectness, threshold), indices, chunk.flow))
+
+
+@dataclass(frozen=True)
+class SeedInPlace(Step):
+    """Adds the whole of the large objects that move in place."""
+
+    prior: ObjectnessPrior
+
+    def __call__(self, estimate: Estimate, context: Context) -> Estimate:
+        if not estimate.coarse.any():
+            return estimate
+        chunk = context.scene.chunk
+        motion = context.scene.motion
+        frames = spread(range(len(chunk)), _NUM_PLACES)
+        prior = replace(self.prior, num_patches=self.prior.num_patches // 2)
+        keyframes = prior.whole_frames(chunk, frames, motion.size, context.networks)
+        objects = keyframes.to_masks(keyframes.objectness).numpy() > 0.5
+
+        def count(mask: Mask) -> int:
+            return len(detect(resize_area(chunk.images[0], mask.shape), mask, context.networks.close_ups, 0.0).boxes)
+
+        found = [*bodies(objects, estimate.coarse.numpy() > 0.5, count), *turning(motion.masks.numpy(), chunk.flow)]
+        if not found:
+            return estimate
+        added = torch.from_numpy(np.any(found, 0)).float()
+        known = estimate.seed_probability
+        sure = None if known is None else known.maximum(added)
+        return replace(estimate, coarse=estimate.coarse.maximum(added), seed_probability=sure)
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
@@ -18,12 +18,14 @@ from model.masks.run_length import RunLengthIds
 from model.masks.soft import crop_mask
 from model.video.keyframes import Keyframes
 from model.video.tracking.identities import ChunkTracks
+from model.video.tracking.parts import parts_of
 
 _MAX_SUBJECTS = 4  # the embedding tells a dog from a person, but not the members of a crowd apart
 
 _CONTACT_PATCHES = 2.0  # the standard deviation of the Gaussian that weighs a pair of patches by their distance
 _MIN_WHOLE_PATCHES = 32  # on average; the patches of smaller neighbours always look alike
-_MIN_PART_SIMILARITY = 0.65
+_MIN_PATCHES = 2  # on average, for a track to have an appearance
+_MIN_PART_SIMILARITY = 0.55
 
 
 class _Caution(NamedTuple):
@@ -83,13 +85,18 @@ def with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network:
     """Give each track to the larger one whose patches best resemble its own where the two meet, if they do enough.
 
     The detector sees small crops of single frames, and at times takes a large object in an odd pose for two. The
-    similarity is a mean over the keyframes of the smaller track, so look-alikes that part at some time stay apart.
+    similarity is a mean over the keyframes that show both, so look-alikes that part at some time stay apart.
+    The tracks that remain are then joined by their paths.
     """
     caution = _IN_PHOTO if len(tracks.ids) == 1 else _IN_VIDEO
     areas = Counter[int]()
     num_keyframes = Counter[int]()
+    shared = Counter[tuple[int, int]]()
     similarities = Counter[tuple[int, int]]()
+    sums = defaultdict[int, Tensor](lambda: torch.zeros(()))
     for each in _patches(tracks, keyframes, network):
+        for number, total in zip(each.numbers, each.weights @ each.embeddings, strict=True):
+            sums[number] = sums[number] + total
         nearness = (-torch.cdist(each.positions, each.positions).square() / (2 * _CONTACT_PATCHES**2)).exp()
         pairs = [(first, second) for first in each.numbers for second in each.numbers]
         cosines = each.weights @ (nearness * (each.embeddings @ each.embeddings.T)) @ each.weights.T
@@ -97,15 +104,20 @@ def with_parts_joined(tracks: ChunkTracks, keyframes: Keyframes | None, network:
         sizes = each.weights.sum(1)
         num_keyframes.update(each.numbers)
         areas.update(dict(zip(each.numbers, sizes.tolist(), strict=True)))
+        shared.update(dict(zip(pairs, sizes.repeat_interleave(len(sizes)).tolist(), strict=True)))
         similarities.update(dict(zip(pairs, (sizes[:, None] * cosines / num_pairs).flatten().tolist(), strict=True)))
     numbers = np.arange(max(tracks.confidence, default=0) + 1, dtype=np.uint16)
     wholes = list[int]()
     for part, area in areas.most_common():
-        scores = {whole: similarities[part, whole] for whole in wholes}
-        if max(scores.values(), default=0) > _MIN_PART_SIMILARITY * area:
+        scores = {whole: similarities[part, whole] / shared[part, whole] for whole in wholes if shared[part, whole]}
+        if max(scores.values(), default=0) > _MIN_PART_SIMILARITY:
             numbers[part] = numbers[max(scores, key=scores.__getitem__)]
         if area >= min(_MIN_WHOLE_PATCHES * num_keyframes[part], caution.min_whole_fraction * areas.total()):
             wholes.append(part)
+    described = {n: F.normalize(sums[n], dim=0).numpy() for n in sums if areas[n] >= _MIN_PATCHES * num_keyframes[n]}
+    if len(described) > 1 and np.array_equal(numbers, np.arange(len(numbers))):
+        for part, whole in parts_of(tracks.ids, described):
+            numbers[numbers == numbers[part]] = numbers[whole]
     confidence = {number: value for number, value in tracks.confidence.items() if numbers[number] == number}
     if len(confidence) == len(tracks.confidence):
         return tracks

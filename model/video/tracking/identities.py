@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 
 import cv2
@@ -70,6 +70,15 @@ class ChunkTracks:
     """The time that each frame stands for, if that is not the rate at which the clip plays, as in a time lapse."""
     may_continue: bool = False
     """Whether the chunk ends only because it is full, so that its objects may be visible for longer."""
+
+    def without(self, removed: Set[int]) -> ChunkTracks:
+        """Return the other tracks. The pixels of the removed ones become background."""
+        if not removed:
+            return self
+        numbers = np.arange(MAX_ID + 1, dtype=np.uint16)
+        numbers[list(removed)] = 0
+        confidence = {number: value for number, value in self.confidence.items() if number not in removed}
+        return replace(self, ids=RunLengthIds(numbers[labels] for labels in self.ids), confidence=confidence)
 
 
 def assign(scores: Float[Tensor, "n m"] | Float[np.ndarray, "n m"]) -> dict[int, int]:

@@ -48,6 +48,12 @@ _TENTATIVE = 3.0
 _OVERLAP = 3.0
 _CURRENT_SECONDS = 0.21
 
+# A track that nothing fits may jump, by so many lengths and to so similar a colour.
+_MAX_JUMP = 4.0
+_ALIKE = 0.4
+_FAST = 10.0  # lengths per second
+_JUMP_SECONDS = 0.11
+
 _HALF_BRIGHTNESS = np.eye(3) - 0.5 / 3  # the light changes brightness more than hue
 
 _MAX_GROWTH = 1.2  # of the box of a single object, since its last sure detection
@@ -102,6 +108,31 @@ class Track:
     def travel_px(self) -> float:
         """How far its box has moved as a whole. One that only grows or shrinks has not."""
         return math.hypot(*translation(self.origin.tolist(), self.box.tolist()))
+
+    @property
+    def may_jump(self) -> bool:
+        """Whether it was just seen, and its speed is unknown or high for its size."""
+        is_fast = math.hypot(*self.velocity[:2]) > _FAST * max(self.box[2:] - self.box[:2])
+        return self.lost_seconds < _JUMP_SECONDS and (self.num_detections <= 2 or is_fast)
+
+    def landing(self, found: Detections) -> int | None:
+        """Return the only detection within a jump of its last place, if that has about its size and colour."""
+        own = max(self.box[2:] - self.box[:2])
+        lengths = (found.boxes[:, 2:] - found.boxes[:, :2]).max(1)
+        steps_px = (found.boxes - self.box + self.lost_seconds * self.velocity).reshape(-1, 2, 2).mean(1)
+        near = np.flatnonzero(np.hypot(*steps_px.T) < _MAX_JUMP * np.maximum(own, lengths)).tolist()
+        if len(near) != 1:
+            return None
+        colour = np.abs((self.appearance - found.appearances[near[0]]).reshape(-1, 3).mean(0) @ _HALF_BRIGHTNESS)
+        return int(near[0]) if own / 2 < lengths[near[0]] < 2 * own and colour.mean() < _ALIKE else None
+
+    def jump(self, found: Detections, index: int) -> None:
+        """Take a detection as it is, and the velocity that has led there."""
+        error = np.tile((found.boxes[index] - self.box).reshape(2, 2).mean(0), 2)
+        velocity = self.velocity + error / self.lost_seconds
+        self.correct(found, index, error, is_cut=False)
+        self.box = self.reach = found.boxes[index]
+        self.velocity = velocity
 
     def predict(self, shift: Float[np.ndarray, " 4"], seconds: float) -> None:
         """Move on to the next frame."""
@@ -195,6 +226,7 @@ class Tracker:
             ratios, errors, is_cut = self._likelihoods(found)
             for row, column in assign(ratios).items():
                 self.tracks[row].correct(found, column, errors[row, column], is_cut=bool(is_cut[row, column]))
+            self._follow_jumps(found)
         self.tracks = [track for track in self.tracks if self._lives(track, found.size, seconds)]
         return self._explain(found, seconds) if found.parts else {}
 
@@ -236,6 +268,15 @@ class Tracker:
             np.concatenate([errors, errors], 2),
             is_cut,
         )
+
+    def _follow_jumps(self, found: Detections) -> None:
+        """Give a new or fast track that fits nothing the only detection near it, as for a ball that bounces."""
+        taken = {track.detection for track in self.tracks}
+        lost = [track for track in self.tracks if track.detection is None and track.may_jump]
+        for track in sorted(lost, key=lambda each: each.lost_seconds):
+            if (index := track.landing(found)) is not None and index not in taken:
+                taken.add(index)
+                track.jump(found, index)
 
     def _lives(self, track: Track, size: tuple[int, ...], seconds: float) -> bool:
         left, top, right, bottom = track.box.tolist()

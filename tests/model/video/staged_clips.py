@@ -24,6 +24,7 @@ class Figure:
     is_wanted: bool = True
     has_shadow: bool = False
     opacity: float = 1.0
+    pose: Callable[[np.ndarray, int], np.ndarray] = lambda sprite, time: sprite
 
 
 @dataclass(frozen=True)
@@ -45,7 +46,7 @@ class StagedClip:
         picture = _moved(_street(), -left, 0)
         ids = np.zeros(SIZE, np.uint8)
         for number, figure in enumerate(self.figures, 1):
-            sprite = _sprite(figure.name, figure.width_px)
+            sprite = figure.pose(_sprite(figure.name, figure.width_px), time)
             x, y = np.subtract(figure.place(time), (left + sprite.shape[1] / 2, sprite.shape[0] / 2))
             if figure.has_shadow:
                 picture *= 1 - 0.5 * _moved(sprite, x + 0.15 * figure.width_px, y + 0.45 * len(sprite))[..., 3:]
@@ -88,6 +89,17 @@ def _van(width_px: int, start: float, speed: float, row: float = 160, *, until: 
     return Figure("van", width_px, lambda time: (start + speed * min(time, until), row))
 
 
+def _nodding(sprite: np.ndarray, time: int) -> np.ndarray:
+    rows, columns = np.indices(sprite.shape[:2], np.float32)
+    sway = np.float32(6 * np.sin(time)) * (1 - 4 * columns / sprite.shape[1]).clip(0)
+    return cv2.remap(sprite, columns, rows + sway, cv2.INTER_LINEAR)
+
+
+def _turning(sprite: np.ndarray, time: int) -> np.ndarray:
+    surface = np.roll(_street()[60 : 60 + len(sprite)], 3 * time, 1)[:, : sprite.shape[1]]
+    return np.dstack([surface * sprite[..., 3:], sprite[..., 3]])
+
+
 _BIRD = Figure("macaw", 30, lambda time: (350 - 9 * time, 50))
 _SWAYING = Figure("koi", 70, lambda time: (300 + 12 * np.sin(time), 50), is_wanted=False)
 
@@ -122,6 +134,8 @@ CLIPS = {
         48, 6.0, (_van(130, 110, 0.3), replace(_BIRD, width_px=60, place=lambda time: (350 - 6 * time, 50)))
     ),
     "faint": StagedClip(20, 12.0, (Figure("camouflage", 30, lambda time: (100 + 9 * time, 192), opacity=0.4),)),
+    "moving part": StagedClip(14, 8.0, (replace(_van(230, 190, 0, 130), pose=_nodding),)),
+    "turntable": StagedClip(14, 8.0, (Figure("camouflage", 100, lambda _: (190, 130), pose=_turning),)),
     "van and bird": StagedClip(14, 8.0, (_van(130, 80, 14), replace(_BIRD, width_px=70, is_wanted=False))),
     "van and scenery": StagedClip(24, 6.0, (_van(110, 40, 10), _SWAYING)),
     "long pause": StagedClip(36, 12.0, (_van(130, 110, 9, until=10),), lambda time: 3 * time),

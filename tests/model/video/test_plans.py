@@ -14,7 +14,7 @@ from tasks.prediction.networks import preset_of_method
 
 IMAGE = Facts(is_image=True, is_burst=True)
 WEAK = Facts(can_follow=True)
-MOVING = replace(WEAK, has_strong_motion=True)
+MOVING = replace(WEAK, has_strong_motion=True, camera_travels=True)
 STATIC = Facts(is_static=True, has_plate=True, has_strong_motion=True)
 PANS = replace(STATIC, can_follow=True)
 BRIEF = replace(STATIC, is_sampled=True)
@@ -30,25 +30,35 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
         ("DEFAULT", IMAGE, "SeedFromObjectness CompleteByAppearance"),
         ("DEFAULT", BURST, "SeedFromObjectness KeepChangedSeeds CompleteByAppearance SubtractPlate"),
         ("DEFAULT", replace(MOVING, is_burst=True), "SeedFromMotion CompleteByAppearance"),
-        ("DEFAULT", LAPSE, "SeedFromPlate CompleteByAppearance SubtractPlate"),
+        ("DEFAULT", LAPSE, "SeedFromPlate CompleteByAppearance SubtractPlate AddSteadyRegions"),
         ("DEFAULT", MOVING, "SeedFromMotion CompleteByAppearance AddSmallObjects AddProposedObjects"),
+        (
+            "SUBJECT",
+            Facts(has_strong_motion=True),
+            "SeedFromMotion SeedInPlace CompleteByAppearance AddProposedObjects KeepSubject",
+        ),
         ("DEFAULT", WEAK, "AddProposedObjects CompleteByAppearance AddSmallObjects"),
-        ("DEFAULT", STATIC, "SeedFromPlate CompleteByAppearance SubtractPlate AddProposedObjects AddSteadyRegions"),
+        (
+            "DEFAULT",
+            STATIC,
+            "SeedFromPlate SeedInPlace CompleteByAppearance SubtractPlate AddProposedObjects AddSteadyRegions",
+        ),
         (
             "DEFAULT",
             PANS,
-            "SeedFromPlate CompleteByAppearance SubtractPlate AddSmallObjects AddProposedObjects AddSteadyRegions",
+            "SeedFromPlate SeedInPlace CompleteByAppearance SubtractPlate AddSmallObjects "
+            "AddProposedObjects AddSteadyRegions",
         ),
         (
             "DEFAULT",
             LONG,
-            "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
+            "SeedFromPlate SeedInPlace CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
         ),
-        ("DEFAULT", BRIEF, "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddSteadyRegions"),
+        ("DEFAULT", BRIEF, "SeedFromPlate SeedInPlace CompleteByAppearance SubtractSampledPlate AddSteadyRegions"),
         (
             "DEFAULT",
             replace(BRIEF, has_memory=True),
-            "SeedFromPlate CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
+            "SeedFromPlate SeedInPlace CompleteByAppearance SubtractSampledPlate AddProposedObjects AddSteadyRegions",
         ),
         ("GUIDED", MOVING, "SeedFromMotion CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
         ("GUIDED", WEAK, "CompleteByAppearance ApplyModel AddSmallObjects AddProposedObjects"),
@@ -60,12 +70,14 @@ ALL_FACTS = (IMAGE, WEAK, MOVING, STATIC, PANS, LONG, BURST, LAPSE)
         (
             "GUIDED",
             STATIC,
-            "SeedFromPlate CompleteByAppearance ApplyModel SubtractPlate AddProposedObjects AddSteadyRegions",
+            "SeedFromPlate SeedInPlace CompleteByAppearance ApplyModel SubtractPlate "
+            "AddProposedObjects AddSteadyRegions",
         ),
         (
             "GUIDED",
             LONG,
-            "SeedFromPlate CompleteByAppearance ApplyModel SubtractSampledPlate AddProposedObjects AddSteadyRegions",
+            "SeedFromPlate SeedInPlace CompleteByAppearance ApplyModel SubtractSampledPlate "
+            "AddProposedObjects AddSteadyRegions",
         ),
         ("DEFAULT_RESTING", MOVING, "SeedFromObjectness CompleteByAppearance"),
         ("GUIDED_RESTING", WEAK, "SeedFromObjectness CompleteByAppearance ApplyModel"),
@@ -107,4 +119,4 @@ def test_a_model_needs_less_evidence_unless_there_is_parallax_or_it_only_copied_
         return [each for each in preset.pipeline._plan(facts) if hasattr(each, "proposals")][-1].proposals.min_change
 
     assert min_change(STATIC, True) < usual.min_change
-    assert min_change(replace(MOVING, camera_travels=True), True) == min_change(STATIC, False) == usual.min_change
+    assert min_change(MOVING, True) == min_change(STATIC, False) == usual.min_change

@@ -23,7 +23,7 @@ from model.video import presets
 from model.video.cues.fusion import Fusion
 from model.video.flow import FlowConfig
 from model.video.predictor import MissingFramesError
-from model.video.refinement import CrfRefinement
+from model.video.refinement import CrfRefinement, View
 from model.video.spool import FrameSpool, ProbabilitySpool
 from tests.model.video.support import predictor_of
 from tests.tasks.support.moving_square import HEIGHT, WIDTH, ColourMethod, overlap, square_clip
@@ -117,10 +117,12 @@ def test_a_cropped_crf_refines_only_around_the_mask(max_side):
     frame[discs[0] | discs[1]] = (200, 60, 40)
     blurred = [cv2.GaussianBlur(disc.astype(np.float32), (0, 0), 4) for disc in discs]
     soft = torch.from_numpy(0.9 * blurred[0] + 0.45 * blurred[1])
-    cropped, whole = (CrfRefinement(max_side_px=side).refine(frame, soft).numpy() > 0.5 for side in (max_side, None))
+    cropped, whole = (
+        CrfRefinement(max_side_px=side).refine(View(frame), soft).numpy() > 0.5 for side in (max_side, None)
+    )
     assert overlap(cropped, discs[0]) > 0.85
     assert overlap(whole, discs[0] | discs[1]) > 0.9
-    assert not CrfRefinement(max_side_px=max_side).refine(frame, torch.zeros(60, 160)).any()
+    assert not CrfRefinement(max_side_px=max_side).refine(View(frame), torch.zeros(60, 160)).any()
     with pytest.raises(InputError, match=r"'soft'.*gwm, rcf"):
         CrfRefinement(preset="soft")
 

@@ -7,14 +7,15 @@ import numpy as np
 import pytest
 import torch
 
-from model.video.refinement import CrfRefinement, LearnedRefinement
+from model.video.motion_edges import motion_evidence
+from model.video.refinement import CrfRefinement, LearnedRefinement, View, with_neighbours
 from tasks.prediction.networks import _bundled_refiner
 from tests.shared import DAVIS, shared_or_skip
 
 
 def refined(image: np.ndarray, soft: np.ndarray) -> np.ndarray:
     network = _bundled_refiner("cpu")
-    return LearnedRefinement().refine(image, torch.from_numpy(soft), network).numpy() > 0.5
+    return LearnedRefinement().refine(View(image), torch.from_numpy(soft), network).numpy() > 0.5
 
 
 def iou(first: np.ndarray, second: np.ndarray) -> float:
@@ -57,7 +58,7 @@ def test_real_masks_that_are_coarse_and_too_wide_are_restored_better_than_by_the
         image = cv2.imread(str(DAVIS / f"JPEGImages/480p/{sequence}/00020.jpg"), cv2.IMREAD_COLOR_RGB)
         mask = cv2.imread(str(DAVIS / f"Annotations/480p/{sequence}/00020.png"), cv2.IMREAD_GRAYSCALE) > 0
         soft = patches(cv2.dilate(mask.view(np.uint8), np.ones((11, 11))), 20)
-        by_crf = CrfRefinement(max_side_px=640).refine(image, torch.from_numpy(soft)).numpy() > 0.5
+        by_crf = CrfRefinement(max_side_px=640).refine(View(image), torch.from_numpy(soft)).numpy() > 0.5
         scores.append([iou(each, mask) for each in (refined(image, soft), by_crf, soft > 0.5)])
     by_network, by_crf, coarse = np.mean(scores, 0)
     assert by_network > by_crf > coarse
@@ -79,4 +80,29 @@ def test_a_speck_of_the_objects_colour_beside_the_coarse_mask_is_not_added():
 
 def test_the_crf_stands_in_for_a_missing_network():
     image, mask, _ = bird()
-    assert iou(LearnedRefinement().refine(image, torch.from_numpy(patches(mask, 20)), None).numpy() > 0.5, mask) > 0.95
+    assert (
+        iou(LearnedRefinement().refine(View(image), torch.from_numpy(patches(mask, 20)), None).numpy() > 0.5, mask)
+        > 0.95
+    )
+
+
+def test_the_neighbouring_frames_reveal_an_outline_that_no_single_image_shows():
+    mask = bird()[1]
+    ground, coat = (
+        cv2.GaussianBlur(np.random.default_rng(n).normal(128, 90, (360, 640, 3)), (0, 0), 1.5) for n in (0, 1)
+    )
+    frames = [np.where(np.roll(mask, 4 * t, 1)[..., None], np.roll(coat, 4 * t, 1), ground) for t in (-1, 0, 1)]
+    _, view, _ = with_neighbours(each.clip(0, 255).astype(np.uint8) for each in frames)
+    soft = torch.from_numpy(patches(cv2.dilate(mask.view(np.uint8), np.ones((15, 15))), 20))
+    alone, in_video = (
+        iou(LearnedRefinement().refine(each, soft, _bundled_refiner("cpu")).numpy() > 0.5, mask)
+        for each in (View(view.image), view)
+    )
+    assert in_video > max(0.95, alone + 0.02)
+
+
+@pytest.mark.parametrize("side_px", [16, 32, 48])
+@pytest.mark.parametrize("level", [0.0, 1.0])
+def test_frames_that_do_not_differ_give_no_evidence_of_motion(side_px, level):
+    image = np.random.default_rng(0).integers(256, size=(side_px, side_px, 3), dtype=np.uint8)
+    assert motion_evidence(image, np.full(image.shape[:2], level, np.float32), [image]).max() < 0.05

@@ -21,7 +21,7 @@ def changes_of(columns, *, radius_px=5.0, peak=5.0, row=30):
 def test_each_travelling_region_is_one_track_through_all_frames():
     columns = 10.0 + 2 * TIMES
     changes = np.maximum(changes_of(columns, row=15), changes_of(100 - columns, row=45))
-    tracks = sorted(SteadyRegions().tracks(enumerate(changes), RATE), key=lambda track: track[0].region.top)
+    tracks = sorted(SteadyRegions().tracks(enumerate(zip(changes)), RATE), key=lambda track: track[0].region.top)
     centres = np.array([[each.region.centre[0] for each in track] for track in tracks])
     assert centres == pytest.approx(np.array([columns, 100 - columns]), abs=0.5)
 
@@ -36,4 +36,10 @@ def test_each_travelling_region_is_one_track_through_all_frames():
     ],
 )
 def test_clutter_is_no_track(changes):
-    assert not list(SteadyRegions().tracks(enumerate(changes), RATE))
+    assert not list(SteadyRegions().tracks(enumerate(zip(changes)), RATE))
+
+
+def test_a_brief_change_is_followed_across_its_jumps_and_bounces():
+    columns = 10.0 + np.abs(16 * TIMES % 160 - 80)
+    (track,) = SteadyRegions().tracks(enumerate((0 * each, each) for each in changes_of(columns)), RATE)
+    assert [each.region.centre[0] for each in track] == pytest.approx(columns, abs=0.5)

@@ -1,4 +1,4 @@
-"""An object keeps one id while it recedes or stands behind a bar, and tiny objects are analysed at a larger size."""
+"""An object has one id while it recedes, bounces or is partly hidden, and tiny ones are analysed at a larger size."""
 
 from __future__ import annotations
 
@@ -10,13 +10,17 @@ import torch
 
 import gwm
 from model.masks.regions import components
-from model.video.camera import CameraMotion
+from model.video.camera import CameraEstimation, CameraMotion
 from model.video.chunk import Chunk
 from model.video.cues.background_subtraction import BackgroundSubtraction
 from model.video.flow import ChunkFlow
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.atlas import nearby_groups
 from model.video.tracking.detection import detect
+from model.video.tracking.identities import ChunkTracks
+from model.video.tracking.multi_object import MultiObjectTracking
+from model.video.tracking.parts import parts_of
+from model.video.tracking.shadows import shadows
 from model.video.tracking.tracker import Tracker, TrackerConfig
 from tests.shared import SHARED, shared_or_skip
 
@@ -62,6 +66,54 @@ def test_a_moving_camera_zooms_only_for_tiny_objects(side_px, size):
     masks = ProbabilitySpool([torch.from_numpy(mask_of((0, 0, side_px, side_px))).float()])
     camera = BackgroundSubtraction().zoomed_camera(chunk, masks)
     assert (camera and camera.stretches[0].images[0].shape[:2]) == size
+
+
+def test_a_ball_that_flies_farther_than_its_size_and_bounces_keeps_its_id():
+    times = np.arange(40)
+    places = zip(20 + np.abs(22 * times % 660 - 330), 200 - (150 * np.abs(np.sin(times / 5))).astype(int), strict=True)
+    detections = [detect(IMAGE, mask_of((x, y, x + 10, y + 10)), None, 0.0) for x, y in places]
+    frames = MultiObjectTracking().track_boxes(detections, [np.zeros(2)] * 40, 30.0)
+    assert [list(sure) for sure, _ in frames] == [list(frames[0][0])] * 40
+    assert len(frames[0][0]) == 1
+
+
+def ids_of(*boxes):
+    return np.max([number * mask_of(box) for number, box in enumerate(boxes, 1)], 0).astype(np.uint16)
+
+
+ALIKE = {1: np.array([1.0, 0]), 2: np.array([1.0, 0])}
+UNLIKE = {1: np.array([1.0, 0]), 2: np.array([0, 1.0])}
+
+
+@pytest.mark.parametrize(
+    ("second", "embeddings", "count"),
+    [
+        pytest.param(lambda x: (x + 20, 50, x + 40, 70), UNLIKE, 1, id="unlike"),
+        pytest.param(lambda x: (x + 20, 55, x + 80, 65), ALIKE, 1, id="another shape"),
+        pytest.param(lambda x: (x + 20, 50, x + 50, 80), ALIKE, 0, id="two of a kind"),
+        pytest.param(lambda x: (x + 30, 50, x + 50, 70), UNLIKE, 0, id="apart"),
+        pytest.param(lambda x: (x + 20, 35 + x // 8, x + 40, 55 + x // 8), UNLIKE, 0, id="slides"),
+    ],
+)
+def test_parts_that_touch_and_move_as_one_are_joined(second, embeddings, count):
+    frames = [ids_of((x, 50, x + 20, 70), second(x)) for x in range(10, 250, 10)]
+    assert len(list(parts_of(frames, embeddings))) == count
+
+
+@pytest.mark.parametrize(("right", "parts"), [(140, [(2, 1)]), (200, [])], ids=["behind a tree", "a second dog"])
+def test_a_look_alike_is_a_part_only_if_the_whole_does_not_grow(right, parts):
+    frames = [ids_of((50, 50, 140, 90))] * 10 + [ids_of((50, 50, 90, 90), (110, 50, right, 90))] * 6
+    assert list(parts_of(frames, ALIKE)) == parts
+
+
+def test_a_track_that_darkens_the_ground_is_a_shadow_and_one_that_hides_it_is_not():
+    rng = np.random.default_rng(0)
+    ground = rng.uniform(100, 160, IMAGE.shape)
+    coat = rng.uniform(30, 50, IMAGE.shape)
+    ids = np.array([ids_of((x, 40, x + 25, 90), (x, 90, x + 25, 140)) for x in range(10, 350, 14)])
+    images = [np.choose(each[..., None], [ground, np.roll(coat, 14 * t, 1), ground / 3]) for t, each in enumerate(ids)]
+    camera = CameraEstimation().estimate([each.astype(np.uint8) for each in images], 12.0)
+    assert list(shadows(ChunkTracks(ids=ids, confidence={1: 1.0, 2: 1.0}, embeddings={}), camera)) == [2]
 
 
 @pytest.mark.shared

@@ -23,7 +23,7 @@ from model.metrics.image import score_image
 from model.optical_flow.dis import DisEstimator
 from model.types import Segmentation
 from model.video.predictor import VideoPredictor
-from model.video.refinement import CrfRefinement
+from model.video.refinement import CrfRefinement, View
 from tasks.base.errors import InputError
 from tasks.evaluation.benchmarks import open_benchmark
 from tasks.evaluation.benchmarks.types import BenchmarkSequence
@@ -220,7 +220,7 @@ def test_soft_masks_of_stills_are_measured_at_the_size_of_the_image(still: Bench
     images = torch.from_numpy(picture.copy()).permute(2, 0, 1)[None].float()
     small = ColourMethod((12, 9)).segment(images).probabilities
     soft = F.interpolate(small, (41, 33), mode="bilinear", align_corners=False)[0, 1]
-    soft = refiner.refine(picture, soft) if refiner else soft
+    soft = refiner.refine(View(picture), soft) if refiner else soft
     (found,) = scores.choices[LABEL_FREE]
     assert found.segments == (1,)
     assert 0.5 < found.measures["J"] < 1

@@ -1,0 +1,60 @@
+"""Objects that move without leaving their place, which therefore no plate can show: a speaker, a tin on a turntable.
+
+The other cues see only the part that changes, and take even that for scenery, because it does not travel.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import cv2
+import numpy as np
+from jaxtyping import Bool, Float
+
+from model.masks.regions import Region, components
+from model.masks.resize import resize_linear
+from model.masks.shapes import Mask
+from model.video.flow import ChunkFlow
+
+MOVING_PART = 0.04
+"""The fraction of an object that must move. It is enough that an animal turns its head."""
+
+_MIN_AREA = 0.05  # of the frame, per object
+_MOSTLY = 0.8
+
+
+def bodies(
+    objects: Bool[np.ndarray, "n h w"], seeds: Bool[np.ndarray, "t h w"], count: Callable[[Mask], int]
+) -> Iterator[Mask]:
+    """Yield the large regions that some keyframes all show as ``objects``, and within which the seeds stay.
+
+    Somebody who passes a parked car leaves its region. ``count`` tells a body from a queue of small objects.
+    """
+    trails = cv2.connectedComponents((seeds.mean(0) > MOVING_PART).view(np.uint8))[1]
+    places = cv2.connectedComponents(objects.any(0).view(np.uint8))[1]
+    for region in components(objects.min(0), round(_MIN_AREA * places.size))[1]:
+        body = _painted(region, places.shape)
+        moving = np.isin(trails, trails[body]) & (trails > 0)
+        rim = np.ones((len(body) // 10,) * 2, np.uint8)
+        place = cv2.dilate((places == places[body][0]).view(np.uint8), rim) > 0
+        stays = moving[body].mean() > MOVING_PART and place[moving].mean() > _MOSTLY
+        if stays and seeds[:, body].mean() < _MOSTLY and body.mean() > _MIN_AREA * count(body):
+            yield body
+
+
+def turning(motion: Float[np.ndarray, "t h w"], flow: ChunkFlow) -> Iterator[Mask]:
+    """Yield the large regions that keep moving one way. Leaves sway back, and a river or a road leaves the frame."""
+    size = motion.shape[1:]
+    for region in components(np.median(motion, 0) > 0.5, round(_MIN_AREA * motion[0].size))[1]:
+        mask = _painted(region, size)
+        inside = resize_linear(mask.astype(np.float32), flow.size) > 0.5
+        steps = np.array([each.numpy()[:, inside] for each in flow.by_gap[1] if each is not None], np.float32)
+        steadiness = np.median(np.hypot(*steps.sum(0)) / (np.hypot(*steps.swapaxes(0, 1)).sum(0) + 1e-6))
+        if region.is_inside(size) and steadiness > _MOSTLY:
+            yield mask
+
+
+def _painted(region: Region, size: tuple[int, ...]) -> Mask:
+    mask = np.zeros(size, bool)
+    mask[region.box] = region.mask
+    return mask

@@ -1,0 +1,74 @@
+"""Tells from their paths which tracks are parts of one object, although they do not look alike where they meet."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import combinations
+
+import numpy as np
+from jaxtyping import Float
+
+from model.masks.regions import regions_in
+from model.masks.shapes import Ids
+
+_Path = dict[int, tuple[float, ...]]
+"""The centre, the longer side and the area of a track, by frame."""
+
+_MIN_FRAMES = 6
+_GAP_PX = 4  # a mask may miss the joint between two parts
+_OF_A_KIND = 0.75  # the cosine of their embeddings
+_SAME_SHAPE = 1.5  # the ratio of their slimness
+
+# Rigid parts, in multiples of the distance between their centres:
+_MAX_WOBBLE = 0.08
+_MIN_TRAVEL = 2.0
+
+
+def parts_of(frames: Iterable[Ids], embeddings: Mapping[int, Float[np.ndarray, " d"]]) -> Iterator[tuple[int, int]]:
+    """Yield each part with its whole. Only tracks that have an embedding, a unit vector, are considered."""
+    paths = defaultdict[int, _Path](dict)
+    contacts = Counter[frozenset[int]]()
+    for frame, ids in enumerate(frames):
+        for number, each in regions_in(ids).items():
+            paths[number][frame] = (*each.centre.tolist(), float(max(each.mask.shape)), float(each.area))
+        contacts.update(set(_contacts(ids)))
+    for whole, part in combinations(sorted(embeddings, key=lambda number: -len(paths[number])), 2):
+        if len(shared := sorted(paths[whole].keys() & paths[part].keys())) >= _MIN_FRAMES:
+            first, second = (np.array([paths[number][frame] for frame in shared]) for number in (whole, part))
+            slimness = np.median([each[:, 2] ** 2 / each[:, 3] for each in (first, second)], 1)
+            is_alike = embeddings[whole] @ embeddings[part] > _OF_A_KIND
+            is_pair = is_alike and slimness.max() < _SAME_SHAPE * slimness.min()
+            is_attached = 2 * contacts[frozenset((whole, part))] > len(shared)
+            alone = [each for frame, each in paths[whole].items() if frame not in paths[part]]
+            if (is_attached and not is_pair and _is_rigid(first, second)) or (
+                is_alike and _is_cut_off(first, second, alone)
+            ):
+                yield part, whole
+
+
+def _contacts(ids: Ids) -> Iterator[frozenset[int]]:
+    """Yield the ids of the pixels that are close to each other and belong to different objects."""
+    for first, second in ((ids[_GAP_PX:], ids[:-_GAP_PX]), (ids[:, _GAP_PX:], ids[:, :-_GAP_PX])):
+        meet = (first != second) & (first > 0) & (second > 0)
+        yield from map(frozenset, zip(first[meet].tolist(), second[meet].tolist(), strict=True))
+
+
+def _is_rigid(whole: Float[np.ndarray, "t 4"], part: Float[np.ndarray, "t 4"]) -> bool:
+    """Return whether two tracks keep their offset while they travel, like the head and the shank of a bolt."""
+    offsets = whole[:, :2] - part[:, :2]
+    usual = np.median(offsets, 0)
+    wobble = np.median(np.linalg.norm(offsets - usual, axis=1))
+    travel = np.linalg.norm(np.ptp(whole[:, :2], axis=0))
+    return bool(wobble / _MAX_WOBBLE < np.linalg.norm(usual) < travel / _MIN_TRAVEL)
+
+
+def _is_cut_off(
+    whole: Float[np.ndarray, "t 4"], part: Float[np.ndarray, "t 4"], alone: list[tuple[float, ...]]
+) -> bool:
+    """Return whether two tracks together are no larger than one of them is otherwise, like a dog behind a tree."""
+    if len(alone) < len(whole):
+        return False
+    length, area = np.median(alone, 0)[2:]
+    distance = np.linalg.norm(whole[:, :2] - part[:, :2], axis=1).max()
+    return bool(distance < length and np.median(whole[:, 3] + part[:, 3]) < area)
