@@ -51,7 +51,7 @@ from tasks.dataset.windows import Window, WindowSample, count_frames
 from tasks.experiment.config import ExperimentConfig
 from tasks.footage.frames import Frame
 from tasks.prediction.clips import predict_clip, stored_clip
-from tasks.prediction.networks import choose_preset, preset_of_method
+from tasks.prediction.networks import choose_preset, preset_of_model
 from tasks.prediction.pseudo_labels import sharing_measurements, storing_pseudo_labels, window_changes
 from tasks.prediction.spec import LoadedPredictor, PredictorSpec
 from tasks.prediction.workers import WorkerDiedError, map_items
@@ -87,14 +87,16 @@ def teacher_spec(name: str, settings: Settings) -> PredictorSpec:
     if name in TEACHERS:
         return PredictorSpec(preset=teacher_preset(name))
     files = teacher_files(name, settings)
-    return PredictorSpec(preset=preset_of_method(files.experiment.method), files=files, names_kinds=False)
+    return PredictorSpec(preset=preset_of_model(files.experiment), files=files, names_kinds=False)
 
 
 def teacher_preset(name: str) -> PredictorConfig:
     """Return the preset of a teacher, after downloading the weights that it needs."""
     if not TEACHERS[name].pipeline.uses_objectness:
         return TEACHERS[name]
-    preset = choose_preset(quick=name == presets.QUICK.name, sam2=name.endswith("-sam2"))
+    preset = choose_preset(
+        quick=name == presets.QUICK.name, subject=name == presets.SUBJECT.name, sam2=name.endswith("-sam2")
+    )
     if preset.name != name:
         raise WeightsError(
             f"the teacher {name} needs DINOv2, which is unavailable or switched off by GWM_FEATURES=none: train when "
@@ -337,7 +339,7 @@ def label_with_head(
         with suppress(StorageError):  # another training was faster
             earlier = (each for each in root.list_folders() if each.name.startswith(HEAD_PREFIX) and each.name != key)
             evict((file for folder in earlier for file in folder.list()), num_kept=0)
-    spec = PredictorSpec(preset=preset_of_method(files.experiment.method), files=files, names_kinds=False)
+    spec = PredictorSpec(preset=preset_of_model(files.experiment), files=files, names_kinds=False)
     label_windows(windows, spec, key, windows_to_measure(plan, datasets), settings, on_progress)
     return key
 

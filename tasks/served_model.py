@@ -26,7 +26,7 @@ from model.masks.shapes import Image, Mask
 from model.video.trained_method import TrainedMethod
 from tasks.base.errors import FootageError, InputError
 from tasks.decoding.images import decode_image
-from tasks.prediction.networks import build_predictor, preset_of_method
+from tasks.prediction.networks import build_predictor, preset_of_model
 from tasks.registry.model_files import LoadedModel, load_model
 
 MAX_BYTES = 64_000_000
@@ -100,7 +100,7 @@ class ServedModel:
 
     def __init__(self, loaded: LoadedModel) -> None:
         self.loaded = loaded
-        self._predictor = build_predictor(preset_of_method(loaded.experiment.method), loaded, estimator=None)
+        self._predictor = build_predictor(preset_of_model(loaded.experiment), loaded, estimator=None)
 
     def predict(self, images: Any, params: Mapping[str, Any] | None = None) -> dict[str, NDArray[Any]]:
         """Segment images: independently, or for a causal model as consecutive frames.

@@ -111,7 +111,9 @@ class TeacherConfig(_Frozen):
     """Training on cached keyframes, with the pseudo-labels of a preset of ``gwm segment``."""
 
     mask_weight: float = Field(default=0.0, ge=0, description="Weight of the loss on them; 0 uses no teacher or cache.")
-    preset: str = Field(default="default", description="default, quick, no-features or no-features-quick.")
+    preset: str = Field(
+        default="default", description="default, default-subject, quick, no-features or no-features-quick."
+    )
     max_frames: int = Field(
         default=12_000, ge=1, description="The budget: frames that are labelled. Every eighth of them is a keyframe."
     )
@@ -181,6 +183,11 @@ class ExperimentConfig(_Frozen):
     def __getstate__(self) -> dict[Any, Any]:
         """Pickle the concealed URIs too, which gives a Ray worker their secrets."""
         return {**super().__getstate__(), "uris": map_strings(self.model_dump(), conceal)}
+
+    @property
+    def is_for_subject(self) -> bool:
+        """Whether its teacher segments only the main subject."""
+        return self.teacher.preset.endswith("-subject")
 
     def stages(self) -> tuple[ExperimentConfig, ...]:
         """Return the config of each training stage in order: first without refinement, then the refinement stages."""

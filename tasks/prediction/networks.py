@@ -34,6 +34,7 @@ from model.video.tracking.sam2 import Sam2Tracking
 from model.weights import load_state_dict
 from tasks.base.errors import ConfigError, WeightsError
 from tasks.base.settings import Settings
+from tasks.experiment.config import ExperimentConfig
 from tasks.registry.model_files import (
     LoadedModel,
     load_model,
@@ -112,10 +113,10 @@ def choose_preset(
     if subject:
         return _for_subject(choose_preset(folder, quick=quick, resting=resting, crf=crf, on_bytes=on_bytes))
     if folder is not None:
-        method = read_experiment(location(folder)).method
-        if resting and isinstance(method, DetectorConfig):
+        experiment = read_experiment(location(folder))
+        if resting and isinstance(experiment.method, DetectorConfig):
             choose_preset(resting=True, on_bytes=on_bytes)  # its fallback cannot apply the option without DINOv2
-        return preset_of_method(method, quick=quick, resting=resting, crf=crf)
+        return preset_of_model(experiment, quick=quick, resting=resting, crf=crf)
     if Settings().features == "auto":
         try:
             fetch_weights(DINOV2_WEIGHTS, on_bytes=on_bytes)
@@ -138,6 +139,14 @@ def _require_features(what: str, on_bytes: OnBytes | None) -> None:
     if Settings().features != "auto":
         raise ConfigError(f"GWM_FEATURES=none: {what} found by DINOv2 features, so set it to auto")
     fetch_weights(DINOV2_WEIGHTS, on_bytes=on_bytes)
+
+
+def preset_of_model(
+    experiment: ExperimentConfig, *, quick: bool = False, resting: bool = False, crf: str | None = None
+) -> PredictorConfig:
+    """Return the preset for a trained model. A head that has learned the main subject segments only that."""
+    preset = preset_of_method(experiment.method, quick=quick, resting=resting, crf=crf)
+    return preset.for_subject() if experiment.is_for_subject and isinstance(preset.pipeline, Default) else preset
 
 
 def preset_of_method(

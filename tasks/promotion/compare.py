@@ -17,7 +17,7 @@ from tasks.base.settings import Settings
 from tasks.compute.allocation import select_device
 from tasks.dataset.gate_cache import evict_unused, measurements_file
 from tasks.dataset.snapshot import DatasetPin
-from tasks.prediction.networks import preset_of_method
+from tasks.prediction.networks import preset_of_model
 from tasks.prediction.spec import PredictorSpec
 from tasks.promotion.annotated import ScoredFrame, labelled_excerpts, scored_frames
 from tasks.promotion.decide import is_clear
@@ -154,10 +154,13 @@ class Comparison:
         return len({clip.measured.recording for clip in clips} & {window.clip.video_id for window in trained})
 
     def spec(self, model: Model) -> PredictorSpec:
-        """Return the predictor that ``gwm segment`` runs for a model."""
+        """Return the predictor that ``gwm segment`` runs for a model, with ``--subject`` if that is the task."""
         if model is None:
             return self._default
-        return PredictorSpec(preset=preset_of_method(model.experiment.method), files=model, names_kinds=False)
+        preset = preset_of_model(model.experiment)
+        if self._plan.experiment.is_for_subject and model.experiment.method.predictor in HEADS:
+            preset = preset.for_subject()
+        return PredictorSpec(preset=preset, files=model, names_kinds=False)
 
     def segment(self, model: Model, count: int | None = None) -> list[Segmented]:
         """Return a model's masks of the first excerpts. Pseudo-labels of the same predictor and frames are reused."""
@@ -187,7 +190,13 @@ class Comparison:
             excerpt = self.excerpts[index]
             labels = teachers[index]
             if any(each.masks.any() for each in (labels, owns[index], others[index])):
-                scoring = scoring_of(excerpt, labels, self.device, with_features=self._reference == "quality")
+                scoring = scoring_of(
+                    excerpt,
+                    labels,
+                    self.device,
+                    with_features=self._reference == "quality",
+                    is_for_subject=self._plan.experiment.is_for_subject,
+                )
                 measured = scoring.measure(owns[index], others[index])
                 yield ComparedClip(excerpt=excerpt, challenger=owns[index], baseline=others[index], measured=measured)
             self._num_compared = index + 1
@@ -238,7 +247,9 @@ class Comparison:
     @cached_property
     def _default(self) -> PredictorSpec:
         """The default pipeline. Without DINOv2 it is the quick variant, which does not train on every clip."""
-        return PredictorSpec.choose(quick=self._settings.features == "none")
+        return PredictorSpec.choose(
+            quick=self._settings.features == "none", subject=self._plan.experiment.is_for_subject
+        )
 
     @property
     def _reference(self) -> Measure:
@@ -269,7 +280,7 @@ def _degenerate_fraction(segmented: Sequence[Segmented]) -> float | None:
 
 def windows_to_measure(plan: TrainingPlan, pins: Sequence[DatasetPin]) -> set[str]:
     """Return the keys of the windows that a comparison segments as the teacher does, and so can share its work."""
-    if not preset_of_method(plan.experiment.method).pipeline.uses_objectness:
+    if not preset_of_model(plan.experiment).pipeline.uses_objectness:
         return set()
     excerpts, _ = choose_excerpts(plan, pins, max_excerpts=Comparison.max_excerpts, num_scored=Comparison.num_scored)
     return {each.window.key for each in excerpts if each.frames == each.window.frames}

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache
 
+import cv2
 import numpy as np
 import torch
 from jaxtyping import Float
@@ -38,18 +39,24 @@ MIN_AREA = 0.002
 _SIDE_PX = 448
 _NUM_WITH_FEATURES = 4
 _FALSE_MASK_PENALTY = 0.3  # about what finding a faint object gains
+_SUBJECT_RIM = 0.2  # of the frame's height; within half of it, motion may be a part that the teacher has missed
 _MIN_CHANGED = 0.1  # of a motion mask
 
 
 class Scoring:
     """Holds the teacher's ``labels`` of an excerpt, and the motion of its window."""
 
-    def __init__(self, excerpt: Excerpt, labels: Segmented, extract: CueExtractor) -> None:
+    def __init__(
+        self, excerpt: Excerpt, labels: Segmented, extract: CueExtractor, *, is_for_subject: bool = False
+    ) -> None:
+        """With ``is_for_subject``, a mask earns nothing for the motion away from the teacher's subject."""
         start = excerpt.window.frames.start
         motion = WindowMotion(read_footage(excerpt.window, MAX_PIXELS), [frame - start for frame in excerpt.scored])
         self._excerpt = excerpt
         self._tracked = [frame - start for frame in excerpt.tracked]
         self._cues = extract(excerpt.read_images, excerpt.scored, labels.masks, motion.levels)
+        if is_for_subject:
+            self._cues = _near_subject(self._cues, labels.masks)
         self._objects = ObjectScoring(motion, self._by_frame(labels))
         self._measures = dict[Segmented, MaskMeasures]()
         self._min_areas = np.minimum(labels.masks.mean((1, 2)) / 4, MIN_AREA)
@@ -96,9 +103,17 @@ class Scoring:
         )
 
 
-def scoring_of(excerpt: Excerpt, labels: Segmented, device: str, *, with_features: bool) -> Scoring:
+def _near_subject(cues: QualityCues, subject: Masks) -> QualityCues:
+    rim = np.ones((round(_SUBJECT_RIM * subject.shape[1]) | 1,) * 2, np.uint8)
+    moving = cues.moving & np.array([cv2.dilate(each.view(np.uint8), rim) > 0 for each in subject])
+    return replace(cues, moving=moving, objects=subject | moving)
+
+
+def scoring_of(
+    excerpt: Excerpt, labels: Segmented, device: str, *, with_features: bool, is_for_subject: bool = False
+) -> Scoring:
     """Return the scoring of an excerpt. Its networks are loaded once in a process."""
-    return Scoring(excerpt, labels, _extractor(device, with_features))
+    return Scoring(excerpt, labels, _extractor(device, with_features), is_for_subject=is_for_subject)
 
 
 @cache

@@ -26,7 +26,7 @@ from tasks.weights.bundled import MOTION_MODEL
 TEACHERS: dict[str, PredictorConfig] = {
     preset.name: preset
     for preset in (
-        *(presets.DEFAULT, presets.QUICK, presets.NO_FEATURES, presets.NO_FEATURES_QUICK),
+        *(presets.DEFAULT, presets.QUICK, presets.NO_FEATURES, presets.NO_FEATURES_QUICK, presets.SUBJECT),
         replace(presets.DEFAULT, name="default-sam2", sam2=Sam2Tracking()),
     )
 }
