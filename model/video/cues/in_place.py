@@ -20,6 +20,7 @@ MOVING_PART = 0.04
 """The fraction of an object that must move. It is enough that an animal turns its head."""
 
 _MIN_AREA = 0.05  # of the frame, per object
+_MAX_BODIES = 3  # in one region
 _MOSTLY = 0.8
 
 
@@ -28,7 +29,7 @@ def bodies(
 ) -> Iterator[Mask]:
     """Yield the large regions that some keyframes all show as ``objects``, and within which the seeds stay.
 
-    Somebody who passes a parked car leaves its region. ``count`` tells a body from a queue of small objects.
+    Somebody who passes a parked car leaves its region. ``count`` tells a body from an audience or a queue.
     """
     trails = cv2.connectedComponents((seeds.mean(0) > MOVING_PART).view(np.uint8))[1]
     places = cv2.connectedComponents(objects.any(0).view(np.uint8))[1]
@@ -38,7 +39,7 @@ def bodies(
         rim = np.ones((len(body) // 10,) * 2, np.uint8)
         place = cv2.dilate((places == places[body][0]).view(np.uint8), rim) > 0
         stays = moving[body].mean() > MOVING_PART and place[moving].mean() > _MOSTLY
-        if stays and seeds[:, body].mean() < _MOSTLY and body.mean() > _MIN_AREA * count(body):
+        if stays and seeds[:, body].mean() < _MOSTLY and count(body) <= min(_MAX_BODIES, body.mean() / _MIN_AREA):
             yield body
 
 
