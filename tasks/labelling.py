@@ -170,7 +170,7 @@ def label_datasets(
         compared = windows_to_measure(plan, datasets)
         missing = [each._replace(is_compared=each.window.key in compared) for each in missing]
         work = _Work(teacher, producer or "", plan.experiment.method.frozen_tokens)
-        missing = _with_masks(missing) if plan.teacher in TEACHERS else missing
+        missing = _with_masks(missing) if plan.teacher in TEACHERS and not experiment.is_for_subject else missing
         _compute(missing, teacher_spec(plan.teacher, settings), work, settings, on_progress)
     return count_frames(each.window for each in missing if each.needs_labels)
 
