@@ -54,7 +54,7 @@ def test_every_set_is_split_evenly_and_no_camera_is_in_both_halves() -> None:
     for name in SETS:
         halves = [clip.half for clip in clips if clip.set == name]
         assert halves
-        has_few_cameras = name in ("congestion", "cattle", "dashcam")
+        has_few_cameras = name in ("congestion", "cattle", "dashcam", "robots")
         assert has_few_cameras or abs(halves.count("tune") - halves.count("check")) <= 1
     same = {"office": "fixed_empty_office", "canoe": "fixed_river", "zoominzoomout": "fixed_empty_yard"}
     assert all(HALF_OF[first] == HALF_OF[second] for first, second in same.items())

@@ -21,6 +21,7 @@ MOVING_PART = 0.04
 
 _MIN_AREA = 0.05  # of the frame, per object
 _MAX_BODIES = 3  # in one region
+_RIM_MOTION = 0.3  # the probability; a surface hardly moves where it turns away from the camera
 _MOSTLY = 0.8
 
 
@@ -46,7 +47,7 @@ def bodies(
 def turning(motion: Float[np.ndarray, "t h w"], flow: ChunkFlow) -> Iterator[Mask]:
     """Yield the large regions that keep moving one way. Leaves sway back, and a river or a road leaves the frame."""
     size = motion.shape[1:]
-    for region in components(np.median(motion, 0) > 0.5, round(_MIN_AREA * motion[0].size))[1]:
+    for region in components(np.median(motion, 0) > _RIM_MOTION, round(_MIN_AREA * motion[0].size))[1]:
         mask = _painted(region, size)
         inside = resize_linear(mask.astype(np.float32), flow.size) > 0.5
         steps = np.array([each.numpy()[:, inside] for each in flow.by_gap[1] if each is not None], np.float32)

@@ -112,7 +112,7 @@ class Track:
     @property
     def may_jump(self) -> bool:
         """Whether it was just seen, and its speed is unknown or high for its size."""
-        is_fast = math.hypot(*self.velocity[:2]) > _FAST * max(self.box[2:] - self.box[:2])
+        is_fast = math.hypot(*self.velocity[:2]) > _FAST * float(max(self.box[2:] - self.box[:2]))
         return self.lost_seconds < _JUMP_SECONDS and (self.num_detections <= 2 or is_fast)
 
     def landing(self, found: Detections) -> int | None:

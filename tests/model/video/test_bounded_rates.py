@@ -88,10 +88,9 @@ def test_a_trained_model_shares_the_keyframes_of_the_same_backbone(digit, num_pa
 def test_the_folded_refiner_gives_the_same_logits():
     torch.manual_seed(0)
     network = MaskRefiner().eval()
-    images = 255 * torch.rand(2, 3, 48, 80)
-    masks = torch.rand(2, 48, 80)
+    inputs = 255 * torch.rand(2, 3, 48, 80), torch.rand(2, 48, 80), torch.rand(2, 3, 48, 80)
     network.load_state_dict(load_state_dict(MASK_REFINER))
-    torch.testing.assert_close(network.folded()(images, masks), network(images, masks), atol=1e-3, rtol=0)
+    torch.testing.assert_close(network.folded()(*inputs), network(*inputs), atol=1e-3, rtol=0)
 
 
 @pytest.mark.parametrize("size", [(1080, 1920), (1081, 1443), (120, 160)])
