@@ -183,8 +183,12 @@ class BackgroundSubtraction:
         prior: Float[Tensor, "t h w"],
         network: ForegroundNetwork,
         done: OnProgress,
+        in_place: Mask | None = None,
     ) -> ChunkMasks:
-        """Return the foreground of every frame, given that of ``find`` and that of the other cues."""
+        """Return the foreground of every frame, given that of ``find`` and that of the other cues.
+
+        The regions ``in_place`` are known to move, although they may hardly change.
+        """
         result = Pass()
         sharp = set[int]()
         for stretch in first.camera.stretches:
@@ -196,7 +200,8 @@ class BackgroundSubtraction:
                 result.extend(self._both_ways(chunk, stretch, start, dict(enumerate(own)), done))
                 sharp.update(stretch.frames)
             elif stretch.is_static and not chunk.is_burst:
-                result.extend(Found(resize_mask(mask, size)) for mask in _changing(own, stretch, chunk.frame_rate))
+                changing = _changing(own, stretch, chunk.frame_rate, in_place)
+                result.extend(Found(resize_mask(mask, size)) for mask in changing)
             else:
                 result.extend(Found(resize_mask(mask, size)) for mask in own)
             done(len(result.masks) / len(chunk))
@@ -288,11 +293,15 @@ def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tupl
     return kept, changes
 
 
-def _changing(masks: Iterable[Tensor], stretch: Stretch, frame_rate: float) -> Iterator[Float[Tensor, "h w"]]:
+def _changing(
+    masks: Iterable[Tensor], stretch: Stretch, frame_rate: float, known: Mask | None = None
+) -> Iterator[Float[Tensor, "h w"]]:
     """Yield the masks of a stretch without the regions that hardly ever change, which appearance alone has marked."""
     samples = [stretch.frames[index] for index in evenly_spaced(len(stretch.frames))]
     strongest = reduce(np.maximum, changes(CameraMotion((stretch,)), samples, frame_rate))
-    return (_confirmed(mask, resize_linear(strongest, mask.shape) > CLEAR_CHANGE) for mask in masks)
+    for mask in masks:
+        is_changed = resize_linear(strongest, mask.shape) > CLEAR_CHANGE
+        yield _confirmed(mask, is_changed if known is None else is_changed | known)
 
 
 def _confirmed(soft: Float[Tensor, "h w"], evidence: Mask) -> Float[Tensor, "h w"]:

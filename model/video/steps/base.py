@@ -13,6 +13,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
+from model.masks.shapes import Mask
 from model.memory import return_free_memory
 from model.video.camera import CameraMotion
 from model.video.chunk import Chunk, ChunkMasks, NeedsMemory, Networks, Observer, OnProgress, Reference, needs_no_memory
@@ -102,6 +103,8 @@ class Estimate:
     """The foreground of the measured frames at the size of the motion masks: seeds, and then whole objects."""
     seed_probability: Float[Tensor, "t h w"] | None = None
     """How sure the sources of the seeds are, if that is less than ``coarse`` says."""
+    in_place: Mask | None = None
+    """Where objects move without leaving their place, at the size of ``coarse``."""
     corrected: ChunkMasks | None = None
     """The foreground of all frames at the size of the camera's images."""
     keyframes: Keyframes | None = None

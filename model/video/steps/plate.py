@@ -42,8 +42,10 @@ class SubtractPlate(Step):
         assert first
         assert network
         chunk = context.scene.chunk
-        run = partial(self.subtraction.complete, chunk, first, estimate.coarse, network, context.on_progress)
-        found = cached_masks(context.networks.cache, chunk, (self, estimate.coarse), run)
+        run = partial(
+            self.subtraction.complete, chunk, first, estimate.coarse, network, context.on_progress, estimate.in_place
+        )
+        found = cached_masks(context.networks.cache, chunk, (self, estimate.coarse, estimate.in_place), run)
         assert found
         return replace(estimate, corrected=found.registered())
 

@@ -91,7 +91,9 @@ class SeedInPlace(Step):
         added = torch.from_numpy(np.any(found, 0)).float()
         known = estimate.seed_probability
         sure = None if known is None else known.maximum(added)
-        return replace(estimate, coarse=estimate.coarse.maximum(added), seed_probability=sure)
+        return replace(
+            estimate, coarse=estimate.coarse.maximum(added), seed_probability=sure, in_place=added.numpy() > 0
+        )
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from model.masks.shapes import Ids
 
 _STILLS_PER_SECOND = 2.0  # assumed at most, whatever the rate at which the stills are played
 _ROUNDING_SECONDS = 1e-9
-_MIN_SIMILARITY = 0.5  # the cosine above which a track may be an object of an earlier chunk
+MIN_SIMILARITY = 0.5  # the cosine above which a track may be the object of an earlier one
 _MIN_OVERLAP = 0.25  # of a track without an embedding, with the track that it continues
 _NEIGHBOURS = np.ones((3, 3), np.uint8)
 
@@ -212,5 +212,5 @@ class ClipIdentities:
             similarity = torch.stack([*tracks.embeddings.values()]) @ torch.stack([*self._embeddings.values()]).T
             described = np.s_[: len(tracks.embeddings), : len(self._embeddings)]
             scores *= 2  # the range of the sum below, so that a mere look-alike cannot take the id of a continued track
-            scores[described] = torch.where(similarity > _MIN_SIMILARITY, similarity + overlap[described], 0)
+            scores[described] = torch.where(similarity > MIN_SIMILARITY, similarity + overlap[described], 0)
         return {new[row]: known[column] for row, column in assign(scores).items()}

@@ -11,6 +11,7 @@ from jaxtyping import Float
 
 from model.masks.regions import regions_in
 from model.masks.shapes import Ids
+from model.video.tracking.identities import MIN_SIMILARITY
 
 _Path = dict[int, tuple[float, ...]]
 """The centre, the longer side and the area of a track, by frame."""
@@ -34,17 +35,21 @@ def parts_of(frames: Iterable[Ids], embeddings: Mapping[int, Float[np.ndarray, "
             paths[number][frame] = (*each.centre.tolist(), float(max(each.mask.shape)), float(each.area))
         contacts.update(set(_contacts(ids)))
     for whole, part in combinations(sorted(embeddings, key=lambda number: -len(paths[number])), 2):
-        if len(shared := sorted(paths[whole].keys() & paths[part].keys())) >= _MIN_FRAMES:
-            first, second = (np.array([paths[number][frame] for frame in shared]) for number in (whole, part))
-            slimness = np.median([each[:, 2] ** 2 / each[:, 3] for each in (first, second)], 1)
-            is_alike = embeddings[whole] @ embeddings[part] > _OF_A_KIND
-            is_pair = is_alike and slimness.max() < _SAME_SHAPE * slimness.min()
-            is_attached = 2 * contacts[frozenset((whole, part))] > len(shared)
+        if not (shared := sorted(paths[whole].keys() & paths[part].keys())):
+            continue
+        first, second = (np.array([paths[number][frame] for frame in shared]) for number in (whole, part))
+        similarity = embeddings[whole] @ embeddings[part]
+        is_alike = similarity > _OF_A_KIND
+        is_attached = 2 * contacts[frozenset((whole, part))] > len(shared)
+        if len(shared) < _MIN_FRAMES:  # one takes over from the other, as when more of an object comes into view
+            starts, stops = ([end(paths[number]) for number in (whole, part)] for end in (min, max))
+            is_part = similarity > MIN_SIMILARITY and is_attached and min(stops) - max(starts) < _MIN_FRAMES
+        else:
             alone = [each for frame, each in paths[whole].items() if frame not in paths[part]]
-            if (is_attached and not is_pair and _is_rigid(first, second)) or (
-                is_alike and _is_cut_off(first, second, alone)
-            ):
-                yield part, whole
+            is_rigid = is_attached and _is_rigid(first, second) and not (is_alike and _has_same_shape(first, second))
+            is_part = is_rigid or (is_alike and _is_cut_off(first, second, alone))
+        if is_part:
+            yield part, whole
 
 
 def _contacts(ids: Ids) -> Iterator[frozenset[int]]:
@@ -52,6 +57,11 @@ def _contacts(ids: Ids) -> Iterator[frozenset[int]]:
     for first, second in ((ids[_GAP_PX:], ids[:-_GAP_PX]), (ids[:, _GAP_PX:], ids[:, :-_GAP_PX])):
         meet = (first != second) & (first > 0) & (second > 0)
         yield from map(frozenset, zip(first[meet].tolist(), second[meet].tolist(), strict=True))
+
+
+def _has_same_shape(whole: Float[np.ndarray, "t 4"], part: Float[np.ndarray, "t 4"]) -> bool:
+    slimness = np.median([each[:, 2] ** 2 / each[:, 3] for each in (whole, part)], 1)
+    return bool(slimness.max() < _SAME_SHAPE * slimness.min())
 
 
 def _is_rigid(whole: Float[np.ndarray, "t 4"], part: Float[np.ndarray, "t 4"]) -> bool:

@@ -106,6 +106,13 @@ def test_a_look_alike_is_a_part_only_if_the_whole_does_not_grow(right, parts):
     assert list(parts_of(frames, ALIKE)) == parts
 
 
+@pytest.mark.parametrize(("gap_px", "count"), [(0, 1), (20, 0)])
+def test_a_track_continues_one_that_ends_beside_it(gap_px, count):
+    tail, body, none = (50, 60, 80, 70), (80 + gap_px, 40, 130, 90), (0, 0, 0, 0)
+    frames = [ids_of(tail, none)] * 7 + [ids_of(tail, body)] * 2 + [ids_of(none, body)] * 7
+    assert len(list(parts_of(frames, ALIKE))) == count
+
+
 def test_a_track_that_darkens_the_ground_is_a_shadow_and_one_that_hides_it_is_not():
     rng = np.random.default_rng(0)
     ground = rng.uniform(100, 160, IMAGE.shape)
