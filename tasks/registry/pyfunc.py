@@ -24,7 +24,7 @@ import numpy as np
 from tasks.registry.model_files import copy_model, read_experiment
 from tasks.registry.runs import ARTIFACT_NAME, TrackedRun, mlflow_errors
 from tasks.storage.location import Location
-from tasks.weights.bundled import MOTION_MODEL
+from tasks.weights.bundled import CLICK_NETWORK, MOTION_MODEL
 
 REQUIREMENTS = (
     *("torch", "torchvision", "timm", "numpy", "jaxtyping", "opencv-python-headless", "numba", "scikit-learn", "scipy"),
@@ -36,7 +36,6 @@ REQUIREMENTS = (
 
 _LOADER = Path(__file__).parents[1] / "gwm_model_loader.py"  # copied, never imported: it leads to tasks.prediction
 _SOURCE_ARCHIVE = "gwm_source.zip"  # the name that the loader expects
-_MAX_SOURCE_BYTES = 1 << 20  # larger files are bundled networks, which only an objectness model needs for serving
 
 
 def log_model(run: TrackedRun, package: Location) -> str:
@@ -77,11 +76,10 @@ def _pinned(name: str) -> str:
 @cache
 def _source_archive(*, with_motion_network: bool) -> bytes:
     root = Path(__file__).resolve().parents[2]
+    unused = {CLICK_NETWORK, *([] if with_motion_network else MOTION_MODEL.glob("*.safetensors"))}
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED, strict_timestamps=False) as archive:
         for file in sorted(file for package in ("model", "tasks") for file in (root / package).rglob("*")):
-            if "__pycache__" in file.parts or not file.is_file():
-                continue
-            if file.stat().st_size <= _MAX_SOURCE_BYTES or (with_motion_network and file.parent.samefile(MOTION_MODEL)):
+            if "__pycache__" not in file.parts and file.is_file() and not any(map(file.samefile, unused)):
                 archive.write(file, file.relative_to(root))
     return content.getvalue()

@@ -112,7 +112,7 @@ def test_a_users_model_is_averaged_with_the_bundled_head(has_model, expected):
         weight.detach().zero_()  # odds of 1:1 and 1:4, whose geometric mean is 1:2
     networks = networks_of(bundled_cue=lambda: bundled, cue=model if has_model else None)
     chunk = replace(chunk_of([GROUND] * 4), camera=CameraMotion.moving([GROUND] * 4))
-    _, complete, *_ = Default()._plan(Facts(has_strong_motion=True))
+    _, complete, *_ = Default()._plan(Facts(has_strong_motion=True, camera_travels=True))
     seeds = Estimate(camera=chunk.camera, coarse=square(30).expand(4, -1, -1))
     keyframes = complete(seeds, context_of(chunk, networks)).keyframes
     assert keyframes.objectness.numpy() == pytest.approx(expected)
