@@ -45,14 +45,17 @@ def bodies(
 
 
 def turning(motion: Float[np.ndarray, "t h w"], flow: ChunkFlow) -> Iterator[Mask]:
-    """Yield the large regions that keep moving one way. Leaves sway back, and a river or a road leaves the frame."""
+    """Yield the large regions that always move one way.
+
+    Leaves sway back, a river leaves the frame, and there are gaps between the people on a path.
+    """
     size = motion.shape[1:]
     for region in components(np.median(motion, 0) > _RIM_MOTION, round(_MIN_AREA * motion[0].size))[1]:
         mask = _painted(region, size)
         inside = resize_linear(mask.astype(np.float32), flow.size) > 0.5
         steps = np.array([each.numpy()[:, inside] for each in flow.by_gap[1] if each is not None], np.float32)
         steadiness = np.median(np.hypot(*steps.sum(0)) / (np.hypot(*steps.swapaxes(0, 1)).sum(0) + 1e-6))
-        if region.is_inside(size) and steadiness > _MOSTLY:
+        if region.is_inside(size) and min(steadiness, (motion[:, mask] > _RIM_MOTION).mean()) > _MOSTLY:
             yield mask
 
 

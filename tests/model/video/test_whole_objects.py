@@ -13,6 +13,7 @@ from model.masks.regions import components
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.chunk import Chunk
 from model.video.cues.background_subtraction import BackgroundSubtraction
+from model.video.cues.in_place import turning
 from model.video.flow import ChunkFlow
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.atlas import nearby_groups
@@ -129,3 +130,21 @@ def test_a_track_that_darkens_the_ground_is_a_shadow_and_one_that_hides_it_is_no
 def test_five_receding_cars_get_five_or_six_ids(tmp_path):
     video = shared_or_skip(SHARED / "data/long_unlabelled/road_from_above.mp4")
     assert len(gwm.segment(video, model="realtime", out=tmp_path).objects) in (5, 6)
+
+
+@pytest.mark.parametrize(
+    ("columns", "speeds", "count"),
+    [
+        pytest.param([slice(40, 70)] * 10, [1] * 10, 1, id="turntable"),
+        pytest.param([slice(40, 70)] * 10, [1, -1] * 5, 0, id="leaves"),
+        pytest.param([slice(0, 112)] * 10, [1] * 10, 0, id="river"),
+        pytest.param([slice(40, 70), slice(40, 70), slice(0)] * 4, [1] * 12, 0, id="path"),
+    ],
+)
+def test_only_a_bounded_region_that_always_moves_one_way_turns_in_place(columns, speeds, count):
+    motion = np.zeros((len(speeds), 64, 112), np.float32)
+    flow = ChunkFlow()
+    for mask, span, speed in zip(motion, columns, speeds, strict=True):
+        mask[15:50, span] = 1
+        flow.extend([{1: torch.full((2, 64, 112), float(speed))}])
+    assert len(list(turning(motion, flow))) == count
