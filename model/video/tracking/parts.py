@@ -42,8 +42,9 @@ def parts_of(frames: Iterable[Ids], embeddings: Mapping[int, Float[np.ndarray, "
         is_alike = similarity > _OF_A_KIND
         is_attached = 2 * contacts[frozenset((whole, part))] > len(shared)
         if len(shared) < _MIN_FRAMES:  # one takes over from the other, as when more of an object comes into view
-            starts, stops = ([end(paths[number]) for number in (whole, part)] for end in (min, max))
-            is_part = similarity > MIN_SIMILARITY and is_attached and min(stops) - max(starts) < _MIN_FRAMES
+            starts, stops = (sorted(end(paths[number]) for number in (whole, part)) for end in (min, max))
+            is_brief = stops[0] - starts[1] < _MIN_FRAMES <= len(paths[part])
+            is_part = is_brief and is_attached and similarity > MIN_SIMILARITY
         else:
             alone = [each for frame, each in paths[whole].items() if frame not in paths[part]]
             is_rigid = is_attached and _is_rigid(first, second) and not (is_alike and _has_same_shape(first, second))
