@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -13,6 +15,7 @@ from model.methods import build_method
 from model.video.familiarity import UNKNOWN_SCENE
 from model.weights import load_state_dict
 from tasks.base.errors import InputError
+from tasks.base.limits import DecodeLimits
 from tasks.base.settings import Settings
 from tasks.experiment.config import resolve_experiment
 from tasks.registry.cameras import CAMERAS
@@ -22,13 +25,16 @@ from tasks.registry.registry import register_model, register_no_model
 from tasks.registry.runs import find_or_create_run
 from tasks.registry.versions import CHAMPION, set_alias
 from tasks.storage.location import location
-from tasks.watch.models import ModelFollower, bundled_model
+from tasks.watch.analysis import Analysis, Outputs
+from tasks.watch.models import ModelFollower, bundled_model, load_watch_model
 from tasks.watch.options import WatchOptions
+from tasks.watch.regions import Regions
 from tasks.watch.sources import find_cameras
+from tasks.watch.tracks import Moment
 from tasks.watch.watcher import Watcher
 from tasks.weights.bundled import DETECTOR_NETWORK
 from tests.rtsp_server import RtspServer
-from tests.tasks.support.passing_ball import frames, write, write_cameras
+from tests.tasks.support.passing_ball import FPS, frames, write, write_cameras
 from tests.tasks.support.tiny_models import saved_model
 from tests.tasks.watch.test_live import wait_for
 
@@ -125,8 +131,31 @@ def test_a_python_stream_changes_models_with_its_scene_and_reuses_no_id(tmp_path
     assert caplog.text.count(UNKNOWN_SCENE) == 1
 
 
+def test_a_track_outlasts_a_change_of_weights(tmp_path: Path) -> None:
+    settings = Settings()
+    copy, blind = (saved_student(tmp_path / name, is_blind=name == "blind") for name in ("copy", "blind"))
+    models = [bundled_model(), load_watch_model(copy, settings), load_watch_model(blind, settings)]
+    (camera,) = find_cameras([str(write_cameras(tmp_path / "cameras.yaml", {"yard": "rtsp://127.0.0.1/unused"}))])
+    reports = []
+    analysis = Analysis(camera, models[0], Outputs(limits=DecodeLimits(), has_media=False), reports.append)
+    for index, image in enumerate(frames(9, [(0.5, -0.07), (3, 0.8), (6, 0.2), (9, 0.8)])):
+        frame = SimpleNamespace(seconds=index / FPS, image=image, packets=[], format=None)
+        analysis.update(frame, Moment(frame.seconds, frame.seconds), models[index // 30], Regions())
+    analysis.finish()
+    start, end = (each.event for each in reports)
+    assert (start.id, start.model, end.model) == (end.id, "realtime", blind)
+    assert (end.end - end.start).total_seconds() == pytest.approx(5.3, abs=0.3)  # until the blind model takes over
+
+
+def wait_for_frames(watcher: Watcher) -> None:
+    """Wait for more frames than a track survives without a detection."""
+    num_analysed = watcher.statuses["yard"].num_analysed
+    wait_for(lambda: watcher.statuses["yard"].num_analysed > num_analysed + 25)
+
+
 @pytest.mark.slow
-def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeypatch, caplog) -> None:
+def test_a_running_camera_follows_an_alias(tmp_path: Path, monkeypatch, caplog) -> None:
+    """A busy machine drops frames and may lose a track, so this test follows no single one."""
     monkeypatch.setattr("tasks.watch.watcher._MODEL_CHECK_SECONDS", 0.3)
     monkeypatch.setattr("tasks.watch.analysis._ROLL_SECONDS", 0.5)
     settings = Settings()
@@ -141,17 +170,17 @@ def test_models_change_without_a_restart_or_a_lost_track(tmp_path: Path, monkeyp
         cameras = find_cameras([str(write_cameras(tmp_path / "cameras.yaml", {"yard": server.url("public")}))])
         with Watcher(cameras, options, settings) as watcher:
             events = watcher.events()
-            first = next(events)
-            assert first.model == "realtime"
+            assert next(events).model == "realtime"
             set_alias(settings, name="yard", alias="mine", version=1)
             wait_for(lambda: watcher.statuses["yard"].model == "models:/yard/1")
             set_alias(settings, name="yard", alias="mine", version=2)
             wait_for(lambda: "cannot run" in caplog.text)
-            num_analysed = watcher.statuses["yard"].num_analysed
-            wait_for(lambda: watcher.statuses["yard"].num_analysed > num_analysed + 20)
+            wait_for_frames(watcher)
             assert watcher.statuses["yard"].model == "models:/yard/1"
             set_alias(settings, name="yard", alias="mine", version=3)
-            assert next(each for each in events if each.id == first.id).model == "models:/yard/3"
+            wait_for(lambda: watcher.statuses["yard"].model == "models:/yard/3")
+            wait_for_frames(watcher)  # so that the open event ends
+            blinded = datetime.now(UTC)
             set_alias(settings, name="yard", alias="mine", version=1)
-            assert next(each for each in events if each.end is None).model == "models:/yard/1"
+            assert next(each for each in events if each.start > blinded).model == "models:/yard/1"
     assert caplog.text.count("no models:/yard@mine yet") == caplog.text.count("yard/2 cannot run") == 1
