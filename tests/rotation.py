@@ -1,12 +1,13 @@
 """A pytest plugin that splits the long tests into parts of similar cost; ``--part=N`` leaves out all parts but one.
 
 The marker ``minutes(cpu=3)`` gives a test's cost in core-minutes. A test that costs more than a whole part is in none.
+On a module, it gives the cost of all its tests, which stay together because they share a costly fixture.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import count
+from itertools import count, islice
 
 import pytest
 
@@ -41,17 +42,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Split before ``-m`` and ``-k`` select, so that they do not change the parts."""
     costs = {}
+    units = {}
     for item in items:
-        if marker := item.get_closest_marker("minutes"):
-            costs[item.nodeid] = marker.kwargs.get("cpu", _DEFAULT_CORE_MINUTES)
-            item.user_properties.append(("core_minutes", costs[item.nodeid]))
+        for node, marker in islice(item.iter_markers_with_node("minutes"), 1):
+            units[item] = node.nodeid
+            costs[node.nodeid] = marker.kwargs.get("cpu", _DEFAULT_CORE_MINUTES)
+            item.user_properties.append(("core_minutes", costs[node.nodeid]))
     if config.getoption("part") is None:
         return
     parts = split(costs, PART_CORE_MINUTES)
     number = config.getoption("part") % len(parts)
     left_out = costs.keys() - parts[number]
-    config.hook.pytest_deselected(items=[item for item in items if item.nodeid in left_out])
-    items[:] = [item for item in items if item.nodeid not in left_out]
+    config.hook.pytest_deselected(items=[item for item in items if units.get(item) in left_out])
+    items[:] = [item for item in items if units.get(item) not in left_out]
     config.stash[_PLAN] = [
         f"long tests of part {number} (the parts are 0 to {len(parts) - 1}), in core-minutes:",
         *(f"{costs[name]:6.1f}  {name}" for name in parts[number]),

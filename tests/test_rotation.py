@@ -58,10 +58,20 @@ def test_every_test_that_fits_is_in_one_part_and_the_parts_are_balanced(costs: d
     ],
 )
 def test_a_run_has_one_part_and_says_which(tmp_path: Path, options, expected, printed) -> None:
-    (tmp_path / "test_it.py").write_text(TESTS)
+    output = run(tmp_path, TESTS, options)
+    assert set(re.findall(r"^PASSED test_it.py::test_(\w+)", output, re.MULTILINE)) == expected
+    assert re.search(printed, output), output
+
+
+@pytest.mark.slow
+def test_the_tests_of_a_marked_module_share_their_cost_and_their_part(tmp_path: Path) -> None:
+    mark = f"import pytest\npytestmark = pytest.mark.minutes(cpu={PART_CORE_MINUTES})\n"
+    assert "2 passed" in run(tmp_path, mark + "def test_a(): pass\ndef test_b(): pass", ["--part=1"])
+
+
+def run(tmp_path: Path, tests: str, options: list[str]) -> str:
+    (tmp_path / "test_it.py").write_text(tests)
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n minutes\n alone")
     environment = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-m", "pytest", "-rp", "-p", "xdist", "-p", "tests.rotation", *options]
-    output = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)
-    assert set(re.findall(r"^PASSED test_it.py::test_(\w+)", output, re.MULTILINE)) == expected
-    assert re.search(printed, output), output
+    return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)

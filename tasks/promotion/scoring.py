@@ -56,7 +56,7 @@ class Scoring:
         self._tracked = [frame - start for frame in excerpt.tracked]
         self._cues = extract(excerpt.read_images, excerpt.scored, labels.masks, motion.levels)
         if is_for_subject:
-            self._cues = _near_subject(self._cues, labels.masks)
+            self._cues = near_subject(self._cues, labels.masks)
         self._objects = ObjectScoring(motion, self._by_frame(labels))
         self._measures = dict[Segmented, MaskMeasures]()
         self._min_areas = np.minimum(labels.masks.mean((1, 2)) / 4, MIN_AREA)
@@ -103,7 +103,8 @@ class Scoring:
         )
 
 
-def _near_subject(cues: QualityCues, subject: Masks) -> QualityCues:
+def near_subject(cues: QualityCues, subject: Masks) -> QualityCues:
+    """Return the cues without the motion that is far from the subject."""
     rim = np.ones((round(_SUBJECT_RIM * subject.shape[1]) | 1,) * 2, np.uint8)
     moving = cues.moving & np.array([cv2.dilate(each.view(np.uint8), rim) > 0 for each in subject])
     return replace(cues, moving=moving, objects=subject | moving)

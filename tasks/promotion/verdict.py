@@ -143,7 +143,8 @@ def judge_training(
         head = plan.bundled() if plan.producer and not baseline else None
         verdict = _conclude(replace(evidence, benchmark=benchmark), (run.root / _PAGE).uri)
         num_frames = sum(each.num_frames for each in datasets)
-        verdict = replace(verdict, champion=champion, num_frames=num_frames)
+        task = ". The task was the main subject, as with --subject" * plan.experiment.is_for_subject
+        verdict = replace(verdict, sentence=verdict.sentence + task, champion=champion, num_frames=num_frames)
         _write_page(verdict, result, settings, comparison, clips, labelled[1] if labelled else [], baseline, head)
         run.write(_RECORD, {**TypeAdapter(Verdict).dump_python(verdict, mode="json"), "format": _FORMAT})
     if result.run_id is not None:

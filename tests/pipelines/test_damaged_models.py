@@ -16,7 +16,7 @@ from tasks.registry.versions import find_version
 from tasks.storage.location import location
 from tests.tasks.support.training_data import write_dataset
 
-pytestmark = [pytest.mark.minutes(cpu=0.5), pytest.mark.usefixtures("prefect_server")]
+pytestmark = [pytest.mark.minutes(cpu=1), pytest.mark.usefixtures("prefect_server")]
 
 CHAMPION = "models:/cats@champion"
 SHORT = ["data.gaps=[1,-1]", "optimisation.num_steps=2"]

@@ -37,7 +37,7 @@ KINDS = {1: "ball", 3: "=crate"}
 CHAMPION = "models:/yard@champion"
 QUICKLY = ["method.crop_px=64", "optimisation.global_batch_size=6", "optimisation.num_steps=200"]
 
-pytestmark = pytest.mark.minutes(cpu=3)  # whichever runs first trains the model
+pytestmark = [pytest.mark.minutes(cpu=10), pytest.mark.timeout(1800)]  # the first test trains two models
 
 
 def film(seed):

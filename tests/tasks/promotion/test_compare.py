@@ -7,17 +7,20 @@ import pytest
 from model.metrics.quality import mask_quality
 from model.video.change import changes_in
 from pipelines.runtime.environment import EXPERIMENTS
+from tasks.base.settings import Settings
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.keyframes import training_views
 from tasks.dataset.pseudo_labels import write_pseudo_labels
 from tasks.experiment.config import load_experiment
 from tasks.promotion.compare import Comparison
 from tasks.promotion.excerpts import Segmented, choose_excerpts
-from tasks.promotion.scoring import CueExtractor, score_masks
+from tasks.promotion.scoring import CueExtractor, near_subject, score_masks
 from tasks.promotion.verdict import ADDED, REMOVED, difference_picture
+from tasks.registry.model_files import read_model_files
 from tasks.registry.registry import realtime_files
 from tasks.training.data.teachers import teacher_key
 from tasks.training.plans import plan_training
+from tasks.weights.bundled import GWM_MODEL
 from tests.tasks.support.training_data import local_settings, textured_frame, write_dataset
 
 
@@ -74,6 +77,21 @@ def test_a_model_wins_by_a_moving_object_that_its_teacher_misses(with_features, 
     wide = cv2.dilate(both[0].astype(np.uint8), np.ones((11, 11)))[None] > 0
     for wrong in (first, both | still, wide, ~both, np.ones_like(both), np.zeros_like(both)):
         assert mask_quality(wrong, cues) < mask_quality(both, cues) - 0.05
+
+
+def test_for_the_subject_a_model_loses_by_another_moving_object():
+    first, second, _ = (mask[None] for mask in discs(1)[1])
+    cues = near_subject(cues_of(lambda frame: discs(frame)[0], first), first)
+    assert mask_quality(first | second, cues) < mask_quality(first, cues) - 0.05
+
+
+@pytest.mark.usefixtures("pretrained_weights")
+@pytest.mark.parametrize("preset", ["gwm", "subject"])
+def test_the_gate_runs_both_models_on_the_task_of_the_training(tmp_path, preset):
+    pins = [open_dataset(write_dataset(tmp_path, num_frames=(16,) * 2, gaps=())).pin]
+    head = read_model_files(str(GWM_MODEL))
+    gate = Comparison(head, plan_training(load_experiment(preset, EXPERIMENTS)), pins, Settings())
+    assert {gate.spec(model).preset.is_for_subject for model in (head, None)} == {preset == "subject"}
 
 
 @pytest.mark.slow
