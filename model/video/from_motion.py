@@ -129,9 +129,11 @@ class FromMotion(Pipeline):
         self, images: Iterable[Image], frame_rate: float, networks: Networks, observer: Observer
     ) -> ChunkResult:
         """Measure the chunk, plan its steps, run them, and track the objects."""
-        chunk = self._store(images, frame_rate, networks)
+        return self._segment_stored(self._store(images, frame_rate, networks), networks, observer)
+
+    def _segment_stored(self, chunk: Chunk, networks: Networks, observer: Observer) -> ChunkResult:
         if (inset := find_inset(chunk)) is not None:
-            chunk = self._store((cropped(image, inset) for image in chunk.images), frame_rate, networks)
+            chunk = self._store((cropped(image, inset) for image in chunk.images), chunk.frame_rate, networks)
         if unfamiliar := is_unfamiliar(chunk.images, networks):
             networks = replace(networks, cue=None)
         for scene in self._scenes(chunk, networks, observer):

@@ -8,14 +8,14 @@ consecutive chunks, and refines the masks at full resolution.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar
 
 from model.masks.shapes import Image
 from model.masks.soft import resize_mask
-from model.video.cache import MeasurementCache
+from model.video.cache import MeasurementCache, fingerprint
 from model.video.camera import CameraEstimation
 from model.video.chunk import ChunkResult, Networks, Observer
 from model.video.cues.colour import ColourSelfTraining
@@ -31,9 +31,9 @@ from model.video.cues.subject import SubjectSelection
 from model.video.cues.trained import Photo, TrainedCue, learned_objects, main_object
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
 from model.video.from_motion import FromMotion
-from model.video.spool import FrameSpool, ProbabilitySpool
+from model.video.spool import ProbabilitySpool
 from model.video.steps.appearance import ApplyModel, CompleteByAppearance, CompleteByColour, KeepSubject, model_of
-from model.video.steps.base import Estimate, Facts, Plan, Scene, Step
+from model.video.steps.base import LONG_SECONDS, Estimate, Facts, Plan, Scene, Step
 from model.video.steps.plate import AddSmallObjects, AddSteadyRegions, SubtractPlate, SubtractSampledPlate
 from model.video.steps.proposals import AddProposedObjects
 from model.video.steps.seeds import (
@@ -111,19 +111,16 @@ class Default(FromMotion):
         observer: Observer,
     ) -> ChunkResult:
         """Leave out the steps that look for further objects, unless the subject is so small that it needs them."""
-        stored = FrameSpool(as_jpeg=True)
-
-        def kept() -> Iterator[Image]:
-            for image in images:
-                stored.append(image)
-                yield image
-
         short = replace(self, camera=None, small_objects=None, adds_proposals=False)
-        found = FromMotion.segment(short, kept(), frame_rate, networks, observer)
-        if _num_shown(found) >= _LASTING * len(stored):
-            return found
-        everything = replace(self, subject=None).segment(stored, frame_rate, networks, Observer())
-        return max(found, subject.among(everything, frame_rate), key=_num_shown)
+        chunk = short._store(images, frame_rate, networks)
+        camera = self.camera.estimate(chunk.camera.stretches[0].images, frame_rate) if self.camera else chunk.camera
+        is_small = len(chunk) >= LONG_SECONDS * frame_rate and subject.is_small(camera, frame_rate)
+        found = [] if is_small else [short._segment_stored(chunk, networks, observer)]
+        if not found or _num_shown(found[0]) < _LASTING * len(chunk):
+            chunk = replace(chunk, camera=camera, key=chunk.key and fingerprint((chunk.key, self._inputs(networks))))
+            everything = replace(self, subject=None)._segment_stored(chunk, networks, Observer() if found else observer)
+            found.append(subject.among(everything, frame_rate))
+        return max(found, key=_num_shown)
 
     def _result(self, estimate: Estimate, scene: Scene, networks: Networks) -> ChunkResult:
         if not self.subject:

@@ -16,6 +16,9 @@ from model.masks.boxes import boxes_of, intersections
 from model.masks.regions import Region, components
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Mask
+from model.video.background import evenly_spaced
+from model.video.camera import CameraMotion
+from model.video.change import OBJECT_CHANGE, changes
 from model.video.chunk import ChunkResult, frames_in
 from model.video.cues.fusion import propagated
 from model.video.cues.proposals import spread
@@ -40,6 +43,17 @@ class SubjectSelection:
     """Another region must lead for this long to become the subject."""
     min_margin: float = -0.2
     """By how much a patch may resemble the background of distant frames more than their subject, as a cosine."""
+    max_small_area: float = 0.04
+    """Of the frame. In a long static shot, a smaller subject is chosen among all objects, which is much faster."""
+
+    def is_small(self, camera: CameraMotion, frame_rate: float) -> bool:
+        """Return whether the camera is static throughout, and the largest region that changes is usually small."""
+        first, *others = camera.stretches
+        if others or not first.is_static:
+            return False
+        changed = (each > OBJECT_CHANGE for each in changes(camera, evenly_spaced(len(first.frames))[::2], frame_rate))
+        areas = [max((each.area for each in components(mask, 1)[1]), default=0) / mask.size for mask in changed]
+        return bool(np.median(areas) < self.max_small_area)
 
     def select(
         self,

@@ -21,7 +21,7 @@ from model.video.cues.motion import MovingPixels
 from model.video.keyframes import Keyframes
 from model.video.registration import MIN_TRAVEL
 
-_LONG_SECONDS = 8.0
+LONG_SECONDS = 8.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,7 +86,7 @@ class Scene:
             flow_fails=self.chunk.flow.fails,
             is_static=self.chunk.camera.is_static,
             is_sampled=self.is_sampled,
-            is_long=len(self.whole) >= _LONG_SECONDS * self.whole.frame_rate,
+            is_long=len(self.whole) >= LONG_SECONDS * self.whole.frame_rate,
             camera_travels=self.chunk.flow.travel() * self.chunk.frame_rate > MIN_TRAVEL,
             has_strong_motion=self.motion.is_strong,
             has_plate=self.first_subtraction is not None,

@@ -1,10 +1,12 @@
 """Which regions of a shot are its subject."""
 
+import cv2
 import numpy as np
 import pytest
 import torch
 
 import gwm
+from model.video.camera import CameraEstimation
 from model.video.cues.subject import SubjectSelection, votes
 from tasks.base.errors import ConfigError, InputError
 from tasks.prediction.spec import PredictorSpec
@@ -57,7 +59,7 @@ def test_what_is_foreground_only_for_a_while_is_outvoted():
 @pytest.mark.usefixtures("pretrained_weights")
 @pytest.mark.parametrize(
     ("clip", "model"),
-    [("image", "default"), ("small object", "default"), ("static", "default"), ("static", str(GWM_MODEL))],
+    [("image", "default"), ("small object", "default"), ("long static", "default"), ("static", str(GWM_MODEL))],
 )
 def test_the_van_is_the_one_object_with_any_camera(clip, model):
     frames, truth = CLIPS[clip].render()
@@ -75,6 +77,15 @@ def test_a_subject_that_only_the_plate_shows_is_found():
     ids = np.stack([each.ids for each in predictions])
     assert ids.max() == 1
     assert ((ids > 0) & (truth > 0)).sum() > 0.25 * ((ids > 0) | (truth > 0)).sum()
+
+
+@pytest.mark.parametrize(("side_px", "pan_px", "is_small"), [(16, 0, True), (48, 0, False), (16, 3, False)])
+def test_a_subject_is_small_only_before_a_static_camera(side_px, pan_px, is_small):
+    scenery = cv2.resize(np.random.default_rng(0).integers(0, 120, (30, 120, 3), np.uint8), (480, 120))
+    frames = [scenery[:, pan_px * time :][:, :240].copy() for time in range(COUNT)]
+    for time, frame in enumerate(frames):
+        frame[40 : 40 + side_px, 4 * time :][:, :side_px] = 250
+    assert SubjectSelection().is_small(CameraEstimation().estimate(frames, RATE), RATE) == is_small
 
 
 def test_it_is_refused_where_it_cannot_work(tmp_path):
