@@ -51,4 +51,5 @@ def _evidence(image: Image, cells: Float[np.ndarray, "rows columns"], neighbour:
         / 16
         for each in (behind, grid + cv2.resize(own, (width, height)))
     ]
-    return np.array([*errors, np.log1p(cv2.magnitude(*cv2.split(grid + flow - behind)))], np.float32)
+    residual = np.hypot(*cv2.split(grid + flow - behind))  # cv2.magnitude rounds differently from address to address
+    return np.array([*errors, np.log1p(residual)], np.float32)

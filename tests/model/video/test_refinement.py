@@ -106,3 +106,11 @@ def test_the_neighbouring_frames_reveal_an_outline_that_no_single_image_shows():
 def test_frames_that_do_not_differ_give_no_evidence_of_motion(side_px, level):
     image = np.random.default_rng(0).integers(256, size=(side_px, side_px, 3), dtype=np.uint8)
     assert motion_evidence(image, np.full(image.shape[:2], level, np.float32), [image]).max() < 0.05
+
+
+def test_the_evidence_of_motion_is_the_same_wherever_its_arrays_lie_in_memory():
+    image = cv2.resize(np.random.default_rng(0).integers(256, size=(30, 40, 3), dtype=np.uint8), (256, 192))
+    coarse = np.pad(np.ones((64, 128), np.float32), 64)
+    neighbour = np.where(coarse[..., None] > 0, np.roll(image, 3, 0), np.roll(image, 2, 1))
+    runs = [(np.empty(1000 * count + 1), motion_evidence(image, coarse, [neighbour])) for count in range(20)]
+    assert len({evidence.tobytes() for _, evidence in runs}) == 1
