@@ -80,7 +80,7 @@ def test_the_imitation_refuses_mixed_devices() -> None:
     )
 
 
-@pytest.mark.minutes(cpu=3)
+@pytest.mark.minutes(cpu=6)
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_default_predictor_training_and_gate_run_on_one_device(tmp_path: Path) -> None:

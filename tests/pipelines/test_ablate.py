@@ -21,6 +21,7 @@ from tests.tasks.support.training_data import write_dataset
 STEPS = ["optimisation.num_steps=4"]
 
 
+@pytest.mark.minutes
 @pytest.mark.usefixtures("prefect_server")
 def test_rows_are_run_once_and_a_failed_one_does_not_lose_the_others(rendered: Path, tmp_path: Path) -> None:
     common: dict[str, Any] = {

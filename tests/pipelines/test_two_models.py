@@ -78,7 +78,8 @@ def labelled(folder, num_known, num_clips, speed_px=2.0):
     return pin.uri
 
 
-@pytest.mark.minutes(cpu=3)
+@pytest.mark.minutes(cpu=5)
+@pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, monkeypatch):
     monkeypatch.setattr("tasks.promotion.champion.MIN_CLIPS", 2)
@@ -113,7 +114,7 @@ def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, mo
     assert load_model(str(resolve_model(champion, settings))).experiment.name == "detector"
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_a_detector_learns_from_the_head_where_the_teacher_has_found_nothing(tmp_path):
     dataset = labelled(tmp_path, num_known=0, num_clips=1)

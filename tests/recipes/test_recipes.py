@@ -150,6 +150,7 @@ def test_object_features_learn_to_separate_objects(results: Path, things: Things
     }
 
 
+@pytest.mark.minutes
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_head_learns_from_clips_and_photos(results: Path, tmp_path: Path) -> None:
     cv2.imwrite(str(tmp_path / "photo.png"), disc("blue", 90)[0][..., ::-1])

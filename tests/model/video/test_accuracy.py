@@ -47,6 +47,8 @@ MINIMUM_J = {
     ("vans", "van and scenery"): 0.84,
 }
 
+COSTLY = ("long close-up", "static with a pan")
+
 NEEDED_FOR = {
     "SeedFromObjectness": ("default", "two stills"),
     "KeepChangedSeeds": ("default", "two stills"),
@@ -129,7 +131,10 @@ def require_minimum_j(model, clip, *, without=None):
     assert sum(scenes) == num_scenes or clip == "image"
 
 
-@pytest.mark.parametrize(("model", "clip"), MINIMUM_J)
+@pytest.mark.parametrize(
+    ("model", "clip"),
+    [pytest.param(model, clip, marks=[pytest.mark.minutes(cpu=2)] * (clip in COSTLY)) for model, clip in MINIMUM_J],
+)
 def test_each_plan_reaches_its_minimum_j(model, clip):
     require_minimum_j(model, clip)
 
@@ -144,7 +149,7 @@ def test_every_step_is_left_out_in_turn():
     assert {step.name for facts in ALL_FACTS for step in presets.GUIDED.pipeline._plan(facts)} == set(NEEDED_FOR)
 
 
-@pytest.mark.parametrize("clip", ["pause", "static"])
+@pytest.mark.parametrize("clip", [pytest.param("pause", marks=pytest.mark.minutes(cpu=2)), "static"])
 def test_a_model_gets_the_same_masks_from_the_measurements_of_the_default_pipeline(clip):
     frames, _ = rendered(clip)
     require_minimum_j("default", clip)

@@ -59,7 +59,12 @@ def test_what_is_foreground_only_for_a_while_is_outvoted():
 @pytest.mark.usefixtures("pretrained_weights")
 @pytest.mark.parametrize(
     ("clip", "model"),
-    [("image", "default"), ("small object", "default"), ("long static", "default"), ("static", str(GWM_MODEL))],
+    [
+        ("image", "default"),
+        ("small object", "default"),
+        pytest.param("long static", "default", marks=pytest.mark.minutes),
+        ("static", str(GWM_MODEL)),
+    ],
 )
 def test_the_van_is_the_one_object_with_any_camera(clip, model):
     frames, truth = CLIPS[clip].render()

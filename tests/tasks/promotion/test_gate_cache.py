@@ -40,6 +40,7 @@ def spy(owner, name):
     return patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))
 
 
+@pytest.mark.minutes
 @pytest.mark.usefixtures("pretrained_weights")
 def test_a_challenger_measures_nothing_that_the_teacher_has_measured(tmp_path):
     pins = [open_dataset(dataset_of("pause", tmp_path)).pin]

@@ -27,7 +27,7 @@ class ImmediateExecutor(Executor):
         return future
 
 
-@pytest.mark.minutes
+@pytest.mark.minutes(cpu=2)
 def test_memory_does_not_grow_with_length(tmp_path, monkeypatch):
     def peak(video: Path, out: str) -> int:
         gc.collect()  # so that the collector runs at the same points in every run
