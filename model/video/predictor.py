@@ -185,6 +185,7 @@ class VideoPredictor:
         result = (shot or config.pipeline.segment)(read, frame_rate, networks, observer)
         if sam2:
             result = sam2.track(replace(result, kinds={}), stored, frame_rate, self.networks, whole.between(0.5, 1.0))
+            result = replace(result, tracks=result.tracks.as_one()) if config.is_for_subject else result
         return replace(result, kinds=sampler.classify(result.tracks.ids)) if sampler and not result.kinds else result
 
     def render(

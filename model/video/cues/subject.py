@@ -91,9 +91,8 @@ class SubjectSelection:
         ids = RunLengthIds()
         for soft, own, is_other in zip(found.segments.groups(), tracks.ids, others, strict=True):
             masks.extend([soft * torch.from_numpy(~is_other)])
-            ids.append(((own > 0) & ~is_other).astype(np.uint16))
-        confidence = {1: max(tracks.confidence.values())} if tracks.confidence else {}
-        return replace(found, segments=masks, tracks=replace(tracks, ids=ids, confidence=confidence, embeddings={}))
+            ids.append((own * ~is_other).astype(np.uint16))
+        return replace(found, segments=masks, tracks=replace(tracks, ids=ids, embeddings={}).as_one())
 
     def _others(
         self, masks: Iterable[Mask], motion: np.ndarray | None, size: tuple[int, ...], frame_rate: float

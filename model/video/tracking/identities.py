@@ -80,6 +80,15 @@ class ChunkTracks:
         confidence = {number: value for number, value in self.confidence.items() if number not in removed}
         return replace(self, ids=RunLengthIds(numbers[labels] for labels in self.ids), confidence=confidence)
 
+    def as_one(self) -> ChunkTracks:
+        """Join all tracks under the id 1, with the highest confidence and the first embedding."""
+        return replace(
+            self,
+            ids=RunLengthIds((labels > 0).astype(np.uint16) for labels in self.ids),
+            confidence={1: max(self.confidence.values())} if self.confidence else {},
+            embeddings={1: self.embeddings[min(self.embeddings)]} if self.embeddings else {},
+        )
+
 
 def assign(scores: Float[Tensor, "n m"] | Float[np.ndarray, "n m"]) -> dict[int, int]:
     """Match rows to columns one to one, maximising the total score (Hungarian algorithm); 0 forbids a pair."""

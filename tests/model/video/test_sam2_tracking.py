@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import cv2
 import numpy as np
 import pytest
@@ -12,7 +14,10 @@ from model.errors import InputError
 from model.masks.shapes import iou
 from model.sam2.image import Features, Outlines
 from model.sam2.network import Memory, Sam2
+from model.video import presets
 from model.video.chunk import ChunkResult, Networks
+from model.video.pipelines import Default
+from model.video.predictor import VideoPredictor
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.sam2 import Sam2Tracking
@@ -128,6 +133,21 @@ def test_a_missing_network_is_named():
     truth = touching_squares(1)
     with pytest.raises(InputError, match=r"set Networks\.sam2"):
         run(Sam2Tracking(), None, COLOURS[truth], truth)
+
+
+@pytest.mark.slow
+def test_the_main_subject_keeps_one_id_although_sam2_tells_its_parts_apart(monkeypatch):
+    truth = touching_squares(2)
+    whole = ChunkResult(
+        segments=ProbabilitySpool(torch.from_numpy(truth > 0).float()),
+        tracks=ChunkTracks(ids=truth.clip(max=1), confidence={1: 0.9}, embeddings={}),
+    )
+    monkeypatch.setattr(Default, "segment", lambda self, images, *others: list(images) and whole)
+    networks = Networks(segmenter=ColourMethod(), sam2=ColourSam2())
+    for preset, expected in ((presets.DEFAULT, {1, 2}), (presets.SUBJECT, {1})):
+        predictor = VideoPredictor(replace(preset, sam2=Sam2Tracking()), networks)
+        tracks = predictor.segment_chunk(list(COLOURS[truth])).tracks
+        assert set(tracks.confidence) == set(np.unique(list(tracks.ids))) - {0} == expected
 
 
 @pytest.mark.slow
