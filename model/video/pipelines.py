@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from functools import cache
 from itertools import chain, islice
 from typing import ClassVar
 
@@ -113,11 +114,12 @@ class Default(FromMotion):
         """Leave out the steps that look for further objects, unless the subject is so small that it needs them."""
         short = replace(self, camera=None, small_objects=None, adds_proposals=False)
         chunk = short._store(images, frame_rate, networks)
-        camera = self.camera.estimate(chunk.camera.stretches[0].images, frame_rate) if self.camera else chunk.camera
-        is_small = len(chunk) >= LONG_SECONDS * frame_rate and subject.is_small(camera, frame_rate)
+        (whole,) = chunk.camera.stretches
+        camera = cache(lambda: self.camera.estimate(whole.images, frame_rate) if self.camera else chunk.camera)
+        is_small = len(chunk) >= LONG_SECONDS * frame_rate and subject.is_small(camera(), frame_rate)
         found = [] if is_small else [short._segment_stored(chunk, networks, observer)]
         if not found or _num_shown(found[0]) < _LASTING * len(chunk):
-            chunk = replace(chunk, camera=camera, key=chunk.key and fingerprint((chunk.key, self._inputs(networks))))
+            chunk = replace(chunk, camera=camera(), key=chunk.key and fingerprint((chunk.key, self._inputs(networks))))
             everything = replace(self, subject=None)._segment_stored(chunk, networks, Observer() if found else observer)
             found.append(subject.among(everything, frame_rate))
         return max(found, key=_num_shown)
