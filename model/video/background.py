@@ -104,3 +104,8 @@ def difference(first: Image, second: Image) -> UInt8[np.ndarray, "h w"]:
     """Return the largest absolute difference of the three colour channels."""
     red, green, blue = cv2.split(cv2.absdiff(first, second))
     return np.asarray(cv2.max(cv2.max(red, green), blue), np.uint8)
+
+
+def mean_difference(first: Image, second: Image) -> UInt8[np.ndarray, "h w"]:
+    """Return a weighted mean of the absolute differences of the colour channels, which is faster than the largest."""
+    return np.asarray(cv2.cvtColor(cv2.absdiff(first, second), cv2.COLOR_RGB2GRAY), np.uint8)

@@ -88,6 +88,10 @@ class CameraMotion:
         """Of each image."""
         return self.size[0] * self.size[1]
 
+    def image(self, frame: int) -> Image:
+        """Return a frame of the chunk."""
+        return next(each.images[frame - each.frames.start] for each in self.stretches if frame in each.frames)
+
     def at(self, frames: Sequence[int]) -> CameraMotion:
         """Return the estimate for some frames of a chunk that is a single static stretch, from its first frame on."""
         (whole,) = self.stretches

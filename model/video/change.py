@@ -108,10 +108,11 @@ class _StretchChanges:
         to_half = np.array([[0.5, 0, -0.25], [0, 0.5, -0.25], [0, 0, 1]])
         self._poses = to_half @ np.array(poses) @ np.linalg.inv(to_half)
 
-    def of(self, positions: Iterable[int]) -> Iterator[tuple[Change, Change]]:
+    def of(self, positions: Sequence[int]) -> Iterator[tuple[Change, Change]]:
         count = len(self._stretch.frames)
         gap = round(_PERSISTENCE_SECONDS * self._frame_rate)
         plate_at = lru_cache(1)(self._plate)
+        wanted = set(positions) if self._stretch.is_static else set()
 
         @lru_cache(4 * gap + 1)
         def change_at(position: int, view: int) -> Change:
@@ -120,7 +121,9 @@ class _StretchChanges:
         for position in positions:
             view = count // 2 if self._stretch.is_static else position
             change = change_at(position, view)
-            for other in {position - gap, position + gap} - {position}:
+            for side in (-1, 1) if gap else ():
+                candidates = range(position + side * gap, position + side * (2 * gap + 1), side)
+                other = next((each for each in candidates if each in wanted), candidates[0])  # saves computing one
                 if 0 <= other < count:
                     change = np.minimum(change, cv2.dilate(change_at(other, view), _NEIGHBOURS))
             if not self._stretch.is_static:

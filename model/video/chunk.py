@@ -163,6 +163,23 @@ class ChunkMasks:
     """The frames whose masks come from the plate. The others show a close-up or a moving camera, and need refining."""
     cells: ProbabilitySpool | None = None
     """The centres and boxes of all frames, as ``packed_cells``. They count only in ``sharp_frames``."""
+    skipped: frozenset[int] = frozenset()
+    """The frames that the networks have not analysed. Each repeats the previous one until the objects are tracked."""
+
+    @property
+    def analysed(self) -> list[int]:
+        """The other frames, in order."""
+        return [frame for frame in range(len(self.masks)) if frame not in self.skipped]
+
+    def corrected(self, correct: Callable[[int, Float[Tensor, "h w"]], Float[Tensor, "h w"]]) -> ChunkMasks:
+        """Return a copy in which a function of the frame and its mask has replaced each analysed mask."""
+        masks = ProbabilitySpool()
+        for frame in range(len(self.masks)):
+            if frame in self.skipped:
+                masks.repeat()
+            else:
+                masks.extend([correct(frame, self.masks.group(frame))])
+        return replace(self, masks=masks)
 
     @classmethod
     def of(cls, camera: CameraMotion, masks: Iterable[Float[Tensor, "h w"]]) -> ChunkMasks:

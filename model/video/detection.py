@@ -4,23 +4,20 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import ClassVar, NamedTuple
 
 import numpy as np
 import torch
-from jaxtyping import Float, Int
 
 from model.errors import InputError
-from model.masks.boxes import Box, Boxes, intersections
+from model.masks.boxes import Box
 from model.masks.ids import MAX_ID
 from model.masks.resize import downscale
-from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
-from model.methods.detector import Detector, FrameDetector, tone_of
-from model.networks.foreground_network import CELL_PX, NUM_CELL_PLANES, SIZE_MULTIPLE
+from model.methods.detector import Detector, FrameDetector
 from model.networks.small_unet import folded
 from model.video.batching import batch_size, batches, in_parallel, on_device, uses_batches
 from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline
@@ -32,66 +29,18 @@ from model.video.objects import (
     as_detections,
     find_objects,
     painted,
-    read_output,
     scores_of,
     track_score,
     within,
 )
+from model.video.pacing import Pacer, Pacing
+from model.video.propagation import in_all_frames
+from model.video.registration import shift_at
 from model.video.spool import ObjectSpool, ProbabilitySpool
 from model.video.tracking.detection import Detections
 from model.video.tracking.identities import ChunkTracks
 from model.video.tracking.multi_object import MultiObjectTracking
 from model.video.tracking.tracklets import TrustingLinking
-
-_MARGIN_PX = 8  # by which an object may move from one frame to the next, beside a share of its size
-_MARGIN_SHARE = 0.33
-_STEP_TILES = 2  # few distinct sizes, because the convolution library prepares its kernels for each
-_SURE_SCORE = 0.4  # a weaker detection often vanishes anyway
-_NO_OBJECT = -20.0  # a logit
-
-
-def find_from_middle(network: FrameDetector, pairs: Sequence[tuple[Image, Image]]) -> list[DetectorOutput]:
-    """Search the middle one of consecutive frames, each with its plate, and follow its objects in both directions.
-
-    This speeds up a CPU. A frame in which an object is lost is searched too, because the object may be fast.
-    """
-    middle = len(pairs) // 2
-    found = {middle: find_objects(network, [pairs[middle]])[0]}
-    for frame in (*range(middle + 1, len(pairs)), *reversed(range(middle))):
-        known = found[frame - 1 if frame > middle else frame + 1]
-        near = _find_near(network, pairs[frame], np.vstack([known.boxes, found[middle].boxes]))
-        has_all = intersections(known.boxes[known.scores > _SURE_SCORE], near.boxes).any(1).all()
-        found[frame] = near if has_all else find_objects(network, [pairs[frame]])[0]
-    return [found[frame] for frame in range(len(pairs))]
-
-
-@torch.inference_mode()
-def _find_near(network: FrameDetector, pair: tuple[Image, Image], boxes: Boxes) -> DetectorOutput:
-    """Run the network on a frame without the rows and columns that are far from all boxes."""
-    height, width = pair[0].shape[:2]
-    probability = np.zeros((height, width), np.float32)
-    if not len(boxes):
-        return DetectorOutput(probability, boxes, np.zeros(0))
-    rows = _lines_near(boxes[:, 1::2], height)
-    columns = _lines_near(boxes[:, ::2], width)
-    image, plate = (torch.from_numpy(each.take(rows, 0).take(columns, 1))[None] for each in pair)
-    found = network.find(image, plate, tone_of(torch.tensor(pair[0])[None]))
-    probability[np.ix_(rows, columns)] = found.logits[0].sigmoid().numpy()
-    cells = np.full((NUM_CELL_PLANES, height // CELL_PX, width // CELL_PX), _NO_OBJECT, np.float32)
-    cells[:, rows[::CELL_PX, None] // CELL_PX, columns[::CELL_PX] // CELL_PX] = found.cells[0].numpy()
-    return read_output(torch.from_numpy(probability), torch.from_numpy(cells))
-
-
-def _lines_near(spans_px: Float[np.ndarray, "n 2"], length_px: int) -> Int[np.ndarray, " m"]:
-    """Return the rows or the columns within a margin of the spans, in whole tiles of the network."""
-    first, last = spans_px.T
-    tiles_px = np.arange(0, length_px, SIZE_MULTIPLE)[:, None]
-    distances_px = np.maximum(first - tiles_px - SIZE_MULTIPLE, tiles_px - last)
-    beyond_px = (distances_px - _MARGIN_SHARE * (last - first)).min(1)
-    count = _STEP_TILES * math.ceil(np.count_nonzero(beyond_px < _MARGIN_PX) / _STEP_TILES)
-    nearest = np.sort(np.argsort(beyond_px, kind="stable")[:count])
-    return np.ravel(tiles_px[nearest] + np.arange(SIZE_MULTIPLE))
-
 
 _MAX_SIDE_PX = 960
 _NUM_PREVIEWED = 17  # the first and the last of these frames tell the field
@@ -103,7 +52,7 @@ class BoxTrack(NamedTuple):
     """An object that a detector has followed."""
 
     boxes: dict[int, Box]
-    """By frame."""
+    """By analysed frame."""
     score: float
 
 
@@ -112,44 +61,52 @@ def find_tracks(
     footage: Footage,
     tracking: MultiObjectTracking,
     on_frames: Callable[[int], None] = lambda count: None,
-    search_seconds: float = 0.0,
-) -> tuple[ProbabilitySpool, list[BoxTrack]]:
-    """Return the foreground of every frame, and all tracks, whatever their scores.
-
-    With a static camera, a CPU searches one whole frame per ``search_seconds``, and the others near its objects.
-    """
-    device = network.detector_head.weight.device
+    pacing: Pacing | None = None,
+) -> tuple[dict[int, int], ProbabilitySpool, list[BoxTrack]]:
+    """Return the analysed frames with their places, their foregrounds, and all tracks, whatever their scores."""
     probabilities = ProbabilitySpool()
-    find = find_objects if uses_batches(device) else find_from_middle
-
-    def group_size(first: int) -> int:
-        if uses_batches(device):
-            return batch_size(device, footage.size, 2**22)
-        count = max(1, int(search_seconds * footage.frame_rate))
-        return count if all(map(footage.has_plate, range(first, first + count))) else 1
-
-    def run(frames: list[int]) -> list[tuple[np.ndarray, Detections]]:
-        pairs = list(map(footage.pair, frames))
-        outputs = zip(pairs, find(network, pairs), strict=True)
-        return [(found.probability, as_detections(image, found)) for (image, _), found in outputs]
+    places = dict[int, int]()
 
     def detected() -> Iterator[Detections]:
-        frames = batches(range(len(footage)), group_size)
-        for probability, detections in chain.from_iterable(on_device(run, frames, device)):
-            probabilities.extend([torch.from_numpy(probability)])
-            on_frames(len(probabilities))
-            yield detections
+        for frame, found in _paced(network, footage, pacing) if pacing else _in_every_frame(network, footage):
+            places[frame] = len(places)
+            probabilities.extend([torch.from_numpy(found.probability)])
+            on_frames(frame + 1)
+            yield as_detections(footage.frames[frame], found)
 
     detections = ObjectSpool(detected())
     frame_rate = footage.frame_rate if len(footage) > MAX_BURST_FRAMES else _STILLS_RATE
+    frames = list(places)
+    durations = np.gradient([-1, *frames, len(footage)])[1:-1] / frame_rate
     paths = defaultdict[int, dict[int, Box]](dict)
-    totals = defaultdict[int, float](float)
-    tracked = tracking.track_boxes(detections, footage.shifts, frame_rate)
-    for frame, (found, (boxes, _)) in enumerate(zip(detections, tracked, strict=True)):
+    totals = defaultdict[int, np.ndarray](lambda: np.zeros(2))
+    tracked = tracking.track_boxes(detections, footage.shifts, frame_rate, frames)
+    for frame, seconds, found, (boxes, _) in zip(frames, durations, detections, tracked, strict=True):
         for number, score in scores_of(boxes, found).items():
             paths[number][frame] = boxes[number]
-            totals[number] += score
-    return probabilities, [BoxTrack(path, track_score(totals[n], len(path), frame_rate)) for n, path in paths.items()]
+            totals[number] += score * seconds, seconds
+    return places, probabilities, [BoxTrack(path, track_score(*totals[n].tolist())) for n, path in paths.items()]
+
+
+def _in_every_frame(network: FrameDetector, footage: Footage) -> Iterator[tuple[int, DetectorOutput]]:
+    device = network.detector_head.weight.device
+    frames = batches(range(len(footage)), batch_size(device, footage.size, 2**22))
+    outputs = on_device(lambda batch: find_objects(network, list(map(footage.pair, batch))), frames, device)
+    return enumerate(chain.from_iterable(outputs))
+
+
+def _paced(network: FrameDetector, footage: Footage, pacing: Pacing) -> Iterator[tuple[int, DetectorOutput]]:
+    pacer = Pacer(pacing)
+    centre = np.array(footage.size[::-1]) / 2
+    shift_px = np.zeros(2)
+    for frame, image in enumerate(footage.frames):
+        shift_px = shift_px + shift_at(centre, footage.shifts[frame])
+        is_last = not (footage.has_plate(frame) and footage.has_plate(frame + 1))
+        if pacer.is_due(image, 1 / footage.frame_rate) or is_last:
+            (found,) = find_objects(network, [footage.pair(frame)])
+            pacer.observe(image, found.foreground, math.inf if is_last else math.hypot(*shift_px))
+            shift_px = np.zeros(2)
+            yield frame, found
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -165,8 +122,8 @@ class Detection(Pipeline):
     """Replaces the model's own resolution."""
     threshold: float | None = None
     """Replaces the model's own least score of a track."""
-    search_seconds: float = 0.22
-    """With a static camera, a CPU searches one whole frame in this time, and the others only near its objects."""
+    pacing: Pacing = field(default_factory=Pacing)
+    """Which frames of a static camera a CPU analyses. A GPU is faster on batches of all frames."""
     fallback: Pipeline | None = None
     """Segments footage that the detector may not suit. If ``refinement`` is its own, it applies only there."""
     fallback_without_features: Pipeline | None = None
@@ -188,27 +145,24 @@ class Detection(Pipeline):
         if self.fallback and (reason := why_unsuited(first[:: _NUM_PREVIEWED - 1], model, networks)):
             return self._fall_back(reason, images, frame_rate, networks, observer)
         footage = Footage(images, frame_rate, self.max_pixels or int(model.max_pixels))
-        search_seconds = self.search_seconds if len(footage) > MAX_BURST_FRAMES else 0.0
+        is_paced = footage.camera.is_static and len(footage) > MAX_BURST_FRAMES and not uses_batches(networks.device)
+        pacing = self.pacing if is_paced else None
         network = folded(model.network)
         tracking = trusting(self.tracking) if model.scenery.holds_on_same_setup else self.tracking
-        probabilities, tracks = find_tracks(network, footage, tracking, observer.on_frames, search_seconds)
+        places, probabilities, tracks = find_tracks(network, footage, tracking, observer.on_frames, pacing)
         threshold = float(model.threshold) if self.threshold is None else self.threshold
         kept = dict(zip(range(1, MAX_ID + 1), (each for each in tracks if each.score > threshold), strict=False))
-        boxes = [dict[int, Box]() for _ in range(len(footage))]
+        boxes = {frame: dict[int, Box]() for frame in places}
         for number, track in kept.items():
             for frame, box in track.boxes.items():
                 boxes[frame][number] = box
 
-        def objects_in(frame: int) -> tuple[np.ndarray, np.ndarray]:
-            probability = probabilities.group(frame).numpy()
+        def objects_in(frame: int) -> tuple[int, np.ndarray, np.ndarray]:
+            probability = probabilities.group(places[frame]).numpy()
             own = painted(probability, boxes[frame])
-            return own, within(probability, own)
+            return frame, within(probability, own), own
 
-        ids = RunLengthIds()
-        masks = ProbabilitySpool()
-        for own, soft in in_parallel(objects_in, range(len(footage))):
-            ids.append(own)
-            masks.extend([torch.from_numpy(soft)])
+        masks, ids = in_all_frames(in_parallel(objects_in, places), footage.frames.__getitem__)
         confidence = {number: track.score for number, track in kept.items()}
         return ChunkResult(
             segments=masks,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterator
 
@@ -18,8 +19,9 @@ from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import Stabiliser
 from model.video.footage import camera_image, zoomed_shift, zoomed_transform
 from model.video.objects import as_detections, find_objects, painted, scores_of, track_score, within
-from model.video.realtime import StreamFrame
-from model.video.registration import Shift, register
+from model.video.pacing import Pacing
+from model.video.registration import Shift, register, shift_at
+from model.video.streams import PacedStream, StreamFrame
 from model.video.tracking.tracker import Tracker, TrackerConfig
 
 _NUM_SAMPLES = 9
@@ -73,7 +75,7 @@ class _RecentPlate:
         return plate, zoomed_shift(shift, self._zoom)
 
 
-class DetectorStream:
+class DetectorStream(PacedStream):
     """Like ``Stream``, for a trained detector. A track is reported while its mean score exceeds the threshold.
 
     Args:
@@ -86,10 +88,10 @@ class DetectorStream:
     def __init__(
         self, detector: Detector, frame_rate: float, max_pixels: int | None = None, min_area_fraction: float = 0.0
     ) -> None:
+        super().__init__(Pacing(), frame_rate)
         self._network = folded(detector.network)
         self._threshold = float(detector.threshold)
         self._max_pixels = max_pixels or int(detector.max_pixels)
-        self._frame_rate = frame_rate
         self._min_area = min_area_fraction
         self._size = (0, 0)
         self._num_ids = 0
@@ -98,18 +100,19 @@ class DetectorStream:
         self._size = frame.shape[:2]
         self._plate = _RecentPlate(frame)
         self._tracker = Tracker(TrackerConfig())
-        self._scores = dict[int, tuple[float, int]]()
+        self._scores = dict[int, tuple[float, float]]()
         self._ids = dict[int, int]()
 
-    def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
-        """Return the objects in the next RGB frame; see ``Stream.update``."""
-        seconds = seconds or 1 / self._frame_rate
-        size = working_size(image.shape[0], image.shape[1], self._max_pixels)
-        frame = np.array(resize_fast(image, size))  # a copy, for the plate
+    def _resize(self, image: Image) -> Image:
+        return resize_fast(image, working_size(image.shape[0], image.shape[1], self._max_pixels))
+
+    def _analyse(self, frame: Image, seconds: float) -> StreamFrame:
         if frame.shape[:2] != self._size:
             self._start(frame)
         plate, shift = self._plate.update(frame, seconds)
         (found,) = find_objects(self._network, [(frame, plate)])
+        camera_px = math.inf if self._plate.is_camera_moving else math.hypot(*shift_at(np.zeros(2), shift))
+        self._pacer.observe(frame, found.foreground, camera_px)
         detections = as_detections(frame, found)
         boxes = self._tracker.update(detections, shift, seconds)
         alive = {track.number for track in self._tracker.tracks}
@@ -135,7 +138,8 @@ class DetectorStream:
     def _sure_tracks(self, scores: dict[int, float], seconds: float) -> Iterator[int]:
         """Add the scores of a frame, and yield those of its detected tracks that reach the threshold."""
         for number, score in scores.items():
-            total, count = self._scores.get(number, (0.0, 0))
-            self._scores[number] = total + score, count + 1
-            if score and track_score(total + score, count + 1, 1 / seconds) > self._threshold:
+            total, duration = self._scores.get(number, (0.0, 0.0))
+            own = seconds if duration else min(seconds, self._frame_seconds)
+            self._scores[number] = total + score * own, duration + own
+            if score and track_score(*self._scores[number]) > self._threshold:
                 yield number

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
@@ -21,13 +22,14 @@ from model.networks.foreground_network import (
     working_size,
 )
 from model.video.background import IDENTITY, Background, warp_affine
-from model.video.camera import CameraEstimation, relative
+from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import CameraFollower
-from model.video.plate import SETTLED_FRAMES, RunningPlate, Slices
+from model.video.plate import RunningPlate, Slices
 from model.video.registration import CameraStep, shift_at
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
 _MAX_FOLLOWED_ERROR_PX = 0.75
+_YOUNG_FRAMES = 24
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
 
@@ -39,6 +41,8 @@ class FrameForeground:
     probability: Float[np.ndarray, "H W"]
     shift_px: Float[np.ndarray, " 2"]
     """How far the camera has displaced the image's centre since the last frame, in columns and rows."""
+    camera_px: float = math.inf
+    """The same for its corners, for ``Pacer``. It is infinite while the plate is young or follows the camera."""
     step: CameraStep | None = None
     """The same motion as a homography, while the plate follows the camera."""
     is_camera_moving: bool = False
@@ -82,7 +86,6 @@ class ForegroundDetector:
         network: from ``ForegroundNetwork.folded``.
         settings: the thresholds.
         camera: how far the camera may shake.
-        search_seconds: see ``StreamConfig``; with 0, every frame is searched.
         following: takes the place of ``network`` while the camera moves.
         faint: takes its place in the hazy frames of a static camera. If it is ``network``, every frame counts as hazy.
     """
@@ -92,7 +95,6 @@ class ForegroundDetector:
         network: ForegroundNetwork,
         settings: ForegroundDetection,
         camera: CameraEstimation,
-        search_seconds: float = 0.0,
         following: ForegroundNetwork | None = None,
         faint: ForegroundNetwork | None = None,
     ) -> None:
@@ -100,7 +102,6 @@ class ForegroundDetector:
         self.faint = faint
         self._settings = settings
         self._camera = camera
-        self._search_seconds = search_seconds
         self._following = following
         self._plate: RunningPlate | None = None
 
@@ -110,15 +111,17 @@ class ForegroundDetector:
         seconds: float,
         prior: Float[np.ndarray, "H W"] | None = None,
         step: CameraStep | None = None,
+        stride: int = 1,
     ) -> FrameForeground:
         """Segment the next frame, which has the working size and was taken ``seconds`` after the last one.
 
         The first frame has no foreground. ``prior`` is the foreground according to other cues, and ``step`` the
-        motion of a moving camera since the last frame, if that is known.
+        motion of a moving camera since the last frame, if that is known. With a ``stride``, frames were skipped.
         """
         if self._plate is None or self._plate.weight.shape != image.shape[:2]:
             return self._start(image, seconds)
         plate = self._plate
+        before = self._follower.stabiliser.transform
         transform, shift = self._follower.align(image, seconds, step)
         back = relative(transform, IDENTITY)
         plate.observe(warp_affine(image, back, self._follower.stabiliser.reference))
@@ -127,12 +130,15 @@ class ForegroundDetector:
             return replace(self._start(image, seconds), is_camera_moving=was_moving, is_unreliable=was_moving)
         prior = None if prior is None else warp_affine(prior, back)
         is_hazy = bool(self.faint) and not self._follower.is_following and (self.faint is self.network or plate.is_hazy)
-        probability, stale, cells = self._run_network(plate, prior, self._tiles(plate, prior, seconds), is_hazy)
-        plate.update(probability, stale, seconds)
+        tiles = plate.changed_tiles(self._settings.min_change, prior)
+        probability, stale, cells = self._run_network(plate, prior, tiles, is_hazy)
+        plate.update(probability, stale, seconds, stride)
         self._maintain(plate, seconds)
+        is_settled = plate.num_frames >= _YOUNG_FRAMES and not self._follower.is_moving
         return FrameForeground(
             probability=warp_affine(probability, transform),
             shift_px=shift_at(np.array(image.shape[1::-1]) / 2, shift),
+            camera_px=displacement_px(relative(before, transform), image.shape) if is_settled else math.inf,
             step=shift if isinstance(shift, CameraStep) else None,
             is_camera_moving=self._follower.is_moving,
             is_unreliable=(plate.error_px or 0.0) > _MAX_FOLLOWED_ERROR_PX,
@@ -159,7 +165,7 @@ class ForegroundDetector:
         self._follower = CameraFollower(self._plate, image, self._camera)
         nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
         self._plate.update(nothing, nothing, seconds)
-        self._unchecked_seconds = self._unsearched_seconds = 0.0
+        self._unchecked_seconds = 0.0
         return FrameForeground(probability=nothing, shift_px=np.zeros(2))
 
     def _maintain(self, plate: RunningPlate, seconds: float) -> None:
@@ -175,17 +181,6 @@ class ForegroundDetector:
                 plate.absorb(is_parked)
             self._follower.stabiliser.set_reference(plate.image())
             self._unchecked_seconds = 0.0
-
-    def _tiles(
-        self, plate: RunningPlate, prior: Float[np.ndarray, "H W"] | None, seconds: float
-    ) -> Bool[np.ndarray, "rows columns"]:
-        """Return where the network has to look. A young plate would absorb an object that is found a frame late."""
-        self._unsearched_seconds += seconds
-        is_settled = plate.num_frames > SETTLED_FRAMES and not self._follower.is_moving
-        if self._unsearched_seconds < self._search_seconds and is_settled:
-            return plate.occupied_tiles()
-        self._unsearched_seconds = 0.0
-        return plate.changed_tiles(self._settings.min_change, prior)
 
     @torch.inference_mode()
     def _run_network(

@@ -24,6 +24,7 @@ from model.video.cues.background_subtraction import BackgroundSubtraction, cache
 from model.video.cues.motion import MotionSegmentation, MovingPixels
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
 from model.video.flow import ChunkFlow, flow_fails
+from model.video.propagation import in_all_frames
 from model.video.registration import register, travels
 from model.video.spool import FrameSpool, ProbabilitySpool
 from model.video.steps.base import Estimate, Facts, Plan, Scene, run_steps
@@ -237,7 +238,13 @@ def _tracked(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, ne
     found = estimate.found
     sharp = found.sharp_frames
     detector = networks.instances if sharp else networks.close_ups or networks.instances
-    tracks = tracking.track(found.masks, found.camera, chunk.frame_rate, detector, cells_at=found.cells_at)
+    masks = found.masks
+    frames = found.analysed
+    tracks = tracking.track(masks, found.camera, chunk.frame_rate, detector, frames=frames, cells_at=found.cells_at)
+    if found.skipped:
+        analysed = zip(frames, (found.masks.group(frame).numpy() for frame in frames), tracks.ids, strict=True)
+        masks, ids = in_all_frames(analysed, found.camera.image)
+        tracks = replace(tracks, ids=ids)
     if sharp:
         interval = (len(chunk) - 1) / (len(scene.chunk) - 1)  # between the measured frames
         known = [estimate.coarse[round(t / interval)] if t in sharp else torch.ones(1, 1) for t in range(len(chunk))]
@@ -251,7 +258,7 @@ def _tracked(tracking: MultiObjectTracking, estimate: Estimate, scene: Scene, ne
     else:
         tracks = with_appearance(replace(tracks, is_exact=False), estimate.keyframes, networks.instance_embedding)
     return ChunkResult(
-        segments=found.masks,
+        segments=masks,
         tracks=replace(tracks, zoom=found.camera.num_pixels / chunk.camera.num_pixels),
         sharp_frames=sharp,
         has_static_camera=bool(sharp),

@@ -12,7 +12,7 @@ from jaxtyping import Float
 
 from model.masks.boxes import Box, Boxes, box_areas, box_iou, intersections
 from model.masks.regions import Region
-from model.masks.shapes import Ids, Image
+from model.masks.shapes import Ids, Image, Mask
 from model.methods.detector import FrameDetector
 from model.networks.foreground_network import CELL_PX, instances_in
 from model.video.tracking.detection import Detections, appearances_of, decode_boxes, find_peaks
@@ -21,6 +21,7 @@ MIN_SCORE = 0.18
 """A weaker detection continues no track. The model's own threshold applies to the mean of a track."""
 
 _MAX_DETECTIONS = 400
+_SURE_SCORE = 0.3
 _PART = 0.8  # a box that lies this far within a better one, or around it, shows the same object
 _TRACKER_POWER = 0.55  # the tracker expects the higher scores of the instance network
 _SAME_IOU = 0.3  # of a track's box with its detection
@@ -35,6 +36,11 @@ class DetectorOutput(NamedTuple):
     probability: Float[np.ndarray, "H W"]
     boxes: Boxes
     scores: Float[np.ndarray, " n"]
+
+    @property
+    def foreground(self) -> Mask:
+        """The pixels of the objects that are sure enough to be reported."""
+        return painted(self.probability, dict(enumerate(self.boxes[self.scores > _SURE_SCORE], 1))) > 0
 
 
 @torch.inference_mode()
@@ -81,9 +87,9 @@ def scores_of(boxes: Mapping[int, Box], detections: Detections) -> dict[int, flo
     return dict(zip(boxes, scores.tolist(), strict=True))
 
 
-def track_score(total: float, num_frames: int, frame_rate: float) -> float:
-    """Return the score of a track, given the sum of ``scores_of`` over its frames."""
-    return total / (num_frames + _PRIOR_SECONDS * frame_rate)
+def track_score(total: float, seconds: float) -> float:
+    """Return the score of a track, given the integral of ``scores_of`` over its duration."""
+    return total / (seconds + _PRIOR_SECONDS)
 
 
 def painted(probability: Float[np.ndarray, "H W"], boxes: Mapping[int, Box]) -> Ids:

@@ -87,7 +87,6 @@ _NOISE = 0.01
 _MAX_SMEAR_PX = 3.0  # a moving camera's plate remembers as many frames as parallax takes to displace it so far
 _MOVING_MEMORY_FRAMES = (6.0, 12.0)
 _SMALL_ERROR_PX = 0.15
-_SUSPECTED = 0.1  # a probability that may grow into an object within the next frames
 _NUM_PLANES = 16  # the features and one of padding, with which the transposition is three times as fast
 _NUM_SHARP_PLANES = 4  # of the state: the plate and the previous frame
 _STRIP_PX = 13_000  # the features of so many pixels stay in the cache
@@ -197,10 +196,14 @@ class RunningPlate:
         return out
 
     def update(
-        self, probability: Float[np.ndarray, "h w"], stale: Float[np.ndarray, "h w"], seconds: float
+        self, probability: Float[np.ndarray, "h w"], stale: Float[np.ndarray, "h w"], seconds: float, stride: int = 1
     ) -> Float[np.ndarray, "h w"]:
-        """Learn from the observed frame, ``seconds`` after the last; return how far each pixel moved towards it."""
-        memory = min(max(_MEMORY_SECONDS / seconds, _MEMORY_FRAMES[0]), _MEMORY_FRAMES[1])
+        """Learn from the observed frame, ``seconds`` after the last; return how far each pixel moved towards it.
+
+        ``stride`` frames of the footage have passed. The plate averages as many frames as if it had seen them all,
+        since with fewer it absorbs slow objects.
+        """
+        memory = min(max(_MEMORY_SECONDS * stride / seconds, _MEMORY_FRAMES[0]), _MEMORY_FRAMES[1])
         self.probability[:] = probability
         visible = np.square(1 - cv2.dilate(probability, _MARGIN))
         trusted = 1 - np.square(stale) * visible
@@ -243,11 +246,6 @@ class RunningPlate:
         cells = resize_area(excess, tuple(side // CELL_PX for side in excess.shape)) > 2 * _NOISE / self.gain
         tiles = resize_area(cells * np.uint8(255), tuple(side // SIZE_MULTIPLE for side in excess.shape))
         return tiles > 0
-
-    def occupied_tiles(self) -> Bool[np.ndarray, "_ _"]:
-        """Return the tiles in which the network suspected an object in the last frame."""
-        size = tuple(side // SIZE_MULTIPLE for side in self.weight.shape)
-        return resize_area((self.probability > _SUSPECTED) * np.uint8(255), size) > 0
 
     def image(self) -> Image:
         """Return the plate as an RGB image."""

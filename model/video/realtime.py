@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from itertools import starmap
 from typing import ClassVar
 
 import numpy as np
 import torch
-from jaxtyping import Float
 
 from model.errors import InputError
 from model.masks.ids import MAX_ID
@@ -20,16 +18,16 @@ from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
 from model.masks.upsampling import paint_regions
 from model.networks.foreground_network import ForegroundNetwork, InstanceNetwork
-from model.threads import prefetched
 from model.video.camera import CameraEstimation
 from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline, SegmentChunk
 from model.video.foreground import ForegroundDetection, ForegroundDetector, FrameForeground
+from model.video.pacing import Pacing
 from model.video.spool import ProbabilitySpool
+from model.video.streams import PacedStream, StreamFrame
 from model.video.tracking.detection import detect
 from model.video.tracking.identities import ChunkTracks, ClipIdentities
 from model.video.tracking.tracker import Tracker, TrackerConfig
 
-_FRAMES_AHEAD = 8
 _SPECK_AREA = 0.001
 _MIN_TRAVEL_PX = 1.5
 _MIN_FOLLOWED_TRAVEL_PX = 4.0  # against the scene, before a moving camera
@@ -64,30 +62,11 @@ class StreamConfig:
     """How far the camera may shake."""
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """Assigns the ids."""
-    search_seconds: float = 0.09
-    """How often the network searches the changed parts of the view for new objects: in every third frame at 25 frames
-    per second. In the frames between, it only follows the objects that it knows."""
+    pacing: Pacing = field(default_factory=Pacing)
+    """Which frames the networks analyse."""
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
-class StreamFrame:
-    """The objects in one frame, at the working resolution of h x w pixels."""
-
-    probability: Float[np.ndarray, "h w"]
-    """Of the foreground. It also exceeds 0.5 on specks that are no object."""
-    objects: dict[int, Region]
-    """The visible objects by id. Ids count from 1 without limit, and are never reused."""
-    confidence: dict[int, float]
-    """The mean probability of each of these objects in this frame."""
-    alive: frozenset[int]
-    """The ids that may appear in later frames: the visible objects, and those that are briefly hidden."""
-    is_camera_moving: bool
-    """Whether the camera has left its position within the last second."""
-    is_unreliable: bool = False
-    """Whether the plate cannot follow it, mostly because of parallax. Near scenery then gets masks."""
-
-
-class Stream:
+class Stream(PacedStream):
     """The state of one camera. Pass its frames to ``update`` in order.
 
     Args:
@@ -111,11 +90,9 @@ class Stream:
         faint: ForegroundNetwork | None = None,
     ) -> None:
         self._config = config or StreamConfig()
-        self._frame_rate = frame_rate
+        super().__init__(self._config.pacing, frame_rate)
         self._min_area = min_area_fraction
-        self._detector = ForegroundDetector(
-            network, self._config.detection, self._config.camera, self._config.search_seconds, following, faint
-        )
+        self._detector = ForegroundDetector(network, self._config.detection, self._config.camera, following, faint)
         self._tracker = Tracker(self._config.tracker)
         self._size = (0, 0)
         self._id_of_track: dict[int, int] = {}
@@ -133,31 +110,17 @@ class Stream:
         self._detector.faint = faint
         self._instances = instances or self._instances
 
-    def update(self, image: Image, seconds: float | None = None) -> StreamFrame:
-        """Return the objects in the next RGB frame. The first frame has none.
+    def _resize(self, image: Image) -> Image:
+        return self._config.detection.resize(image)
 
-        Args:
-            image: of any size. If the working size changes, the plate starts again and all tracks end.
-            seconds: the time since the last frame, above 0, if frames were dropped; by default one frame period.
-        """
-        return self._track(*self._segment(image, seconds))
-
-    def update_all(self, images: Iterable[Image], seconds: float | None = None) -> Iterator[StreamFrame]:
-        """Yield ``update`` of each frame. A second thread finds the foreground of the next frames meanwhile."""
-        with prefetched((self._segment(image, seconds) for image in images), _FRAMES_AHEAD) as frames:
-            yield from starmap(self._track, frames)
-
-    def _segment(self, image: Image, seconds: float | None) -> tuple[Image, FrameForeground, float]:
-        small = self._config.detection.resize(image)
-        seconds = seconds or 1 / self._frame_rate
-        return small, self._detector.update(small, seconds), seconds
-
-    def _track(self, small: Image, found: FrameForeground, seconds: float) -> StreamFrame:
+    def _analyse(self, small: Image, seconds: float) -> StreamFrame:
+        found = self._detector.update(small, seconds, stride=self._pacer.stride)
         if small.shape[:2] != self._size:
             self._tracker = Tracker(self._config.tracker)
             self._size = small.shape[:2]
             self._id_of_track = {}
         mask = found.probability > 0.5
+        self._pacer.observe(small, mask, found.camera_px)
         detections = detect(small, mask, self._instances, self._config.tracker.min_area, cells=found.cells)
         detections = self._tracker.without_splits(detections)
         regions = detections.divide(self._tracker.update(detections, found.step or found.shift_px, seconds))
@@ -276,7 +239,8 @@ class _Shot:
         num_moving = 0
         num_unreliable = 0
         confidences = defaultdict[int, list[float]](list)
-        for found in stream.update_all(images, 1 / frame_rate):
+        for image in images:
+            found = stream.update(image, 1 / frame_rate)
             for number, confidence in found.confidence.items():
                 confidences[local.setdefault(number, min(len(local) + 1, MAX_ID))].append(confidence)
             frame_ids = np.zeros(found.probability.shape, np.uint16)

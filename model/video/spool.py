@@ -45,7 +45,7 @@ class FrameSpool(Sequence[Image]):
         data = cv2.imencode(".jpg", cv2.cvtColor(image, cv2.COLOR_RGB2BGR), _JPEG)[1] if self._as_jpeg else image
         self._spans.append((data.nbytes, self._file.tell()))
         self._shape = image.shape
-        self._file.write(data.tobytes())
+        self._file.write(np.ascontiguousarray(data).data)
         self._file.flush()
 
     def __len__(self) -> int:
@@ -101,10 +101,17 @@ class ProbabilitySpool:
         """Append frames, which all have the same shape."""
         for probabilities in frames:
             self._stored_shape = tuple(probabilities.shape)
-            levels = np.rint(probabilities.detach().cpu().float().numpy() * _LEVELS).clip(0, _LEVELS)
-            self._file.write(levels.astype(np.uint16).tobytes())
-            self._file.flush()
-            self._length += 1
+            values = probabilities.detach().cpu().float().numpy().reshape(1, -1)
+            self._write(cv2.addWeighted(values, _LEVELS, values, 0, 0, dtype=cv2.CV_16U))  # rounds and clips at once
+
+    def repeat(self) -> None:
+        """Append the last frame again."""
+        self._write(self._read(-1))
+
+    def _write(self, levels: np.ndarray) -> None:
+        self._file.write(levels.data)
+        self._file.flush()
+        self._length += 1
 
     def __len__(self) -> int:
         return self._length
@@ -117,7 +124,7 @@ class ProbabilitySpool:
     def group(self, frame: int, segments: tuple[int, ...] = (1,)) -> Float[Tensor, "h w"]:
         """Return the probability of belonging to any of ``segments`` in one frame."""
         if len(self._stored_shape) == 2 and segments == (1,):
-            return torch.from_numpy(self._read(frame).astype(np.float32) / _LEVELS)
+            return torch.from_numpy(np.divide(self._read(frame), _LEVELS, dtype=np.float32))
         return group_mask(self[frame], segments)
 
     def groups(self, segments: tuple[int, ...] = (1,)) -> Iterator[Float[Tensor, "h w"]]:

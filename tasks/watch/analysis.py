@@ -19,7 +19,8 @@ from model.masks.shapes import Image
 from model.video.detector_stream import DetectorStream
 from model.video.familiarity import UNKNOWN_SCENE
 from model.video.foreground import ForegroundDetection
-from model.video.realtime import Stream, StreamConfig, StreamFrame
+from model.video.realtime import Stream, StreamConfig
+from model.video.streams import StreamFrame
 from tasks.base.errors import GwmError
 from tasks.base.limits import DecodeLimits
 from tasks.decoding.channel import Packet, PacketFormat

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import reduce
+from itertools import pairwise
 from typing import NamedTuple
 
 import cv2
@@ -25,7 +26,8 @@ from model.video.cache import MeasurementCache, cached
 from model.video.camera import CameraEstimation, CameraMotion, Stretch, aligned_samples
 from model.video.change import changes
 from model.video.chunk import Chunk, ChunkMasks, OnProgress
-from model.video.foreground import ForegroundDetection, ForegroundDetector
+from model.video.foreground import ForegroundDetection, ForegroundDetector, FrameForeground
+from model.video.pacing import EVERY_FRAME, Pacer, Pacing
 from model.video.plate import in_one_light
 from model.video.spool import FrameSpool, ProbabilitySpool, packed_cells
 
@@ -37,40 +39,52 @@ class Found(NamedTuple):
     cells: Float[Tensor, "6 h w"] | None = None
     """Its centres and boxes, as ``packed_cells``; None if no ``DetectorNetwork`` has drawn the mask."""
 
+    @classmethod
+    def of(cls, found: FrameForeground) -> Found:
+        """Convert the output of ``ForegroundDetector``."""
+        return cls(torch.from_numpy(found.probability), None if found.cells is None else packed_cells(found.cells))
+
 
 class Pass:
     """A list of ``Found`` on disk."""
 
-    def __init__(self, frames: Iterable[Found] = ()) -> None:
+    def __init__(self, frames: Iterable[Found | None] = ()) -> None:
         self.masks = ProbabilitySpool()
         self._cells = ProbabilitySpool()
         self._has_cells = False
+        self._skipped = set[int]()
         self.extend(frames)
 
-    def extend(self, frames: Iterable[Found]) -> None:
-        """Append frames of one size."""
-        for mask, cells in frames:
+    def extend(self, frames: Iterable[Found | None]) -> None:
+        """Append frames of one size; None stands for a skipped one."""
+        for found in frames:
+            if found is None:
+                self._skipped.add(len(self.masks))
+                self.masks.repeat()
+                self._cells.repeat()
+                continue
+            mask, cells = found
             self._has_cells |= cells is not None
             no_centres = torch.zeros(NUM_CELL_PLANES, *(side // CELL_PX for side in mask.shape))
             self.masks.extend([mask])
             self._cells.extend([no_centres if cells is None else cells])
 
-    def at(self, frames: range, frame: int) -> Found:
-        """Return a frame of a pass over ``frames``, or the mean of its neighbours if the pass has skipped it."""
-        near = [frame] if frame in frames else [each for each in (frame - 1, frame + 1) if each in frames]
-        places = map(frames.index, near)
-        return mean_of([Found(self.masks.group(n), self._cells[n] if self._has_cells else None) for n in places])
+    def __getitem__(self, place: int) -> Found:
+        return Found(self.masks.group(place), self._cells[place] if self._has_cells else None)
 
     def as_chunk(self, camera: CameraMotion, sharp_frames: Iterable[int]) -> ChunkMasks:
         """Return a pass over all frames of a chunk."""
-        cells = self._cells if self._has_cells else None
-        return ChunkMasks(camera=camera, masks=self.masks, sharp_frames=frozenset(sharp_frames), cells=cells)
+        return ChunkMasks(
+            camera=camera,
+            masks=self.masks,
+            sharp_frames=frozenset(sharp_frames),
+            cells=self._cells if self._has_cells else None,
+            skipped=frozenset(self._skipped),
+        )
 
 
 def mean_of(passes: Sequence[Found]) -> Found:
     """Average the masks. A pass counts for the cells as far as it sees an object there."""
-    if len(passes) == 1:
-        return passes[0]
     masks = torch.stack([each.mask for each in passes])
     if not (known := [each.cells for each in passes if each.cells is not None]):
         return Found(masks.mean(0))
@@ -119,8 +133,8 @@ class BackgroundSubtraction:
     close_up_area: float = 0.01
     """A stretch is a close-up, and gets no plate, if the background is never seen behind half of the prior's mask and
     behind this fraction of the frame. That does not apply if the first run has found the objects."""
-    max_frame_rate: float = 40.0
-    """In faster footage, the two directions of the second run take alternate frames, and interpolate the others."""
+    pacing: Pacing = field(default_factory=Pacing)
+    """Which frames the second run analyses."""
 
     def find(self, chunk: Chunk, network: ForegroundNetwork) -> ChunkMasks:
         """Return what the network finds without a prior; nothing while the camera moves."""
@@ -252,32 +266,48 @@ class BackgroundSubtraction:
 
     def _both_ways(
         self, chunk: Chunk, stretch: Stretch, start: _StartDetector, priors: dict[int, Tensor], done: OnProgress
-    ) -> Iterator[Found]:
-        """Yield the mean of a forward and a backward run. ``priors`` has the other cues' masks by position."""
+    ) -> Iterator[Found | None]:
+        """Yield the mean of a forward and a backward run, and None for the frames that the forward run has skipped.
+
+        ``priors`` has the other cues' masks by position.
+        """
         images = stretch.images
-        positions = range(len(stretch.frames))
-        step = 2 if chunk.frame_rate > self.max_frame_rate and not chunk.is_stills else 1
-        orders = (positions[::step], positions[step - 1 :: step][::-1])
+        last = len(images) - 1
         size = images[0].shape[:2]
-        is_plain = is_featureless(np.stack([images[index] for index in evenly_spaced(len(images))[::2]]))
+        seconds = _frame_seconds(chunk)
+        samples = evenly_spaced(len(images))
+        is_plain = is_featureless(np.stack([images[index] for index in samples[::2]]))
+        pacer = Pacer(EVERY_FRAME if chunk.is_stills else self.pacing)
+        analysed = list[int]()
 
-        def run(order: range) -> Iterator[Found]:
-            detector = start(images[order[0]])
-            for index in order:
-                has_prior = index in priors and priors[index].max() > 0.5  # the other cues miss tiny and faint objects
-                prior = resize_linear(priors[index].numpy(), size) if has_prior else None
-                if is_plain and prior is not None:  # there, optical flow spreads far beyond the object
-                    prior = prior * unlike_plain_plate(images[index])
-                found = detector.update(images[index], step * _frame_seconds(chunk), prior)
-                yield Found(
-                    torch.from_numpy(found.probability), None if found.cells is None else packed_cells(found.cells)
-                )
-                if order.step < 0:
-                    done(stretch.frames[~index] / len(chunk))
+        def update(detector: ForegroundDetector, index: int, previous: int) -> FrameForeground:
+            has_prior = index in priors and priors[index].max() > 0.5  # the other cues miss tiny and faint objects
+            prior = resize_linear(priors[index].numpy(), size) if has_prior else None
+            if is_plain and prior is not None:  # there, optical flow spreads far beyond the object
+                prior = prior * unlike_plain_plate(images[index])
+            stride = abs(index - previous)
+            return detector.update(images[index], stride * seconds, prior, stride=stride)
 
-        passes = list(in_parallel(Pass, map(run, orders)))
-        for index in positions:
-            yield mean_of([each.at(order, index) for each, order in zip(passes, orders, strict=True)])
+        def forwards() -> Iterator[FrameForeground]:
+            detector = start(images[0])
+            for index, image in enumerate(images):
+                if pacer.is_due(image, seconds) or index in samples:
+                    found = update(detector, index, analysed[-1] if analysed else -1)
+                    pacer.observe(image, found.probability > 0.5, found.camera_px)
+                    analysed.append(index)
+                    done((stretch.frames.start + index / 2) / len(chunk))
+                    yield found
+
+        def backwards() -> Iterator[FrameForeground]:
+            detector = start(images[last])
+            for previous, index in pairwise([last + 1, *reversed(analysed)]):
+                yield update(detector, index, previous)
+                done((stretch.frames.start + last - index / 2) / len(chunk))
+
+        forward, backward = (Pass(map(Found.of, run())) for run in (forwards, backwards))
+        places = {index: place for place, index in enumerate(analysed)}
+        for index in range(len(images)):
+            yield mean_of([forward[places[index]], backward[~places[index]]]) if index in places else None
 
 
 def confirmed_motion(motion: Float[Tensor, "t h w"], change: ChunkMasks) -> tuple[Tensor, Tensor]:
@@ -319,14 +349,17 @@ def cached_masks(
     if cache is None:
         return run()
 
-    def without_camera() -> tuple[ProbabilitySpool, list[int], ProbabilitySpool | None] | None:
+    def without_camera() -> tuple[ProbabilitySpool, ProbabilitySpool | None, list[int], list[int]] | None:
         found = run()
-        return (found.masks, sorted(found.sharp_frames), found.cells) if found else None
+        return (found.masks, found.cells, sorted(found.sharp_frames), sorted(found.skipped)) if found else None
 
     if (stored := cached(cache, (chunk.key, *inputs), without_camera)) is None:
         return None
-    masks, sharp_frames, cells = stored
-    return ChunkMasks(camera=_camera_for(chunk, masks), masks=masks, sharp_frames=frozenset(sharp_frames), cells=cells)
+    masks, cells, sharp, skipped = stored
+    camera = _camera_for(chunk, masks)
+    return ChunkMasks(
+        camera=camera, masks=masks, cells=cells, sharp_frames=frozenset(sharp), skipped=frozenset(skipped)
+    )
 
 
 def _camera_for(chunk: Chunk, masks: ProbabilitySpool) -> CameraMotion:

@@ -52,11 +52,11 @@ class SteadyRegions:
     def tracks(
         self, changes: Iterable[tuple[int, Sequence[Change]]], frame_rate: float
     ) -> Iterator[list[ChangedRegion]]:
-        """Yield the steady tracks in ``lasting_and_brief_changes`` of consecutive frames."""
+        """Yield the steady tracks in ``lasting_and_brief_changes`` of the analysed frames."""
         return (track for track in _linked(changes, self.min_change) if self._is_steady(track, frame_rate))
 
     def _is_steady(self, track: list[ChangedRegion], frame_rate: float) -> bool:
-        if len(track) < max(2 * _MEAN_FRAMES, self.min_seconds * frame_rate):
+        if len(track) < 2 * _MEAN_FRAMES or track[-1].frame + 1 - track[0].frame < self.min_seconds * frame_rate:
             return False
         area_px, peak = np.median([(each.region.area, each.peak) for each in track], 0)
         positions = sliding_window_view([each.region.centre for each in track], _MEAN_FRAMES, 0).mean(2)

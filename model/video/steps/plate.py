@@ -113,15 +113,15 @@ class AddSteadyRegions(Step):
             return estimate
         chunk = context.scene.whole
         by_frame = defaultdict[int, list[ChangedRegion]](list)
-        for frames in (each.frames for each in chunk.camera.stretches if each.frames.start in found.sharp_frames):
+        for stretch in (each for each in chunk.camera.stretches if each.frames.start in found.sharp_frames):
+            frames = [frame for frame in stretch.frames if frame not in found.skipped]
             changed = zip(frames, lasting_and_brief_changes(chunk.camera, frames, chunk.frame_rate), strict=True)
             for sighting in chain.from_iterable(self.regions.tracks(changed, chunk.frame_rate)):
                 by_frame[sighting.frame].append(sighting)
         if not by_frame:
             return estimate
         size = tuple(side // 2 for side in chunk.camera.size)
-        masks = (_with_regions(mask, by_frame[frame], size) for frame, mask in enumerate(found.masks.groups()))
-        return replace(estimate, corrected=replace(found, masks=ProbabilitySpool(masks)))
+        return replace(estimate, corrected=found.corrected(lambda t, mask: _with_regions(mask, by_frame[t], size)))
 
 
 def _with_regions(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import compress, pairwise
 
@@ -64,32 +64,34 @@ class MultiObjectTracking:
         network: InstanceNetwork | None = None,
         *,
         adds_mirror: bool = True,
+        frames: Sequence[int] = (),
         cells_at: Callable[[int], Float[np.ndarray, "6 h w"] | None] = lambda frame: None,
     ) -> ChunkTracks:
         """Return the objects in masks of the size of the camera's images. Specks without a track have the id 0.
 
         Without a ``network``, each connected component is one detection. With ``adds_mirror``, the network also sees
-        the mirror images of a moving camera. ``cells_at`` returns the centres and boxes that a ``DetectorNetwork``
-        has found in a frame.
+        the mirror images of a moving camera. With ``frames``, only those are tracked and get an id map. ``cells_at``
+        returns the centres and boxes that a ``DetectorNetwork`` has found in a frame.
         """
         adds_mirror = adds_mirror and not camera.is_static
-        places = [(stretch.images, index) for stretch in camera.stretches for index in range(len(stretch.frames))]
+        frames = frames or range(len(masks))
 
         def detected(frame: int) -> Detections:
-            images, index = places[frame]
             mask = masks.group(frame).numpy() > 0.5
             min_area = self.tracker.min_area
-            return detect(images[index], mask, network, min_area, adds_mirror=adds_mirror, cells=cells_at(frame))
+            return detect(camera.image(frame), mask, network, min_area, adds_mirror=adds_mirror, cells=cells_at(frame))
 
-        detections = ObjectSpool(in_parallel(detected, range(len(masks))))
+        detections = ObjectSpool(in_parallel(detected, frames))
+        tracked = self.track_boxes(detections, [*camera.shifts()], frame_rate, frames)
         ids = RunLengthIds()
         numbers = dict[int, int]()
-        for found, boxes in zip(detections, self.track_boxes(detections, [*camera.shifts()], frame_rate), strict=True):
+        for found, boxes in zip(detections, tracked, strict=True):
             labels = np.zeros(found.size, np.uint16)
             for number, region in found.divide(_covering(found, *boxes)).items():
                 labels[region.box][region.mask] = numbers.setdefault(number, min(len(numbers) + 1, MAX_ID))
             ids.append(labels)
-        return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks.groups()), embeddings={}, is_exact=True)
+        confidence = _mean_probabilities(ids, map(masks.group, frames))
+        return ChunkTracks(ids=ids, confidence=confidence, embeddings={}, is_exact=True)
 
     def track_segments(
         self,
@@ -161,21 +163,25 @@ class MultiObjectTracking:
         return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
 
     def track_boxes(
-        self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float
+        self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float, frames: Sequence[int]
     ) -> list[tuple[dict[int, Box], dict[int, Box]]]:
-        """Return for each frame the boxes of the confirmed objects, and those that the online tracker has shown."""
+        """Return for each of the analysed ``frames`` the boxes of the confirmed objects, and the online tracker's.
+
+        ``shifts`` are those of all frames.
+        """
         tracker = Tracker(self.tracker)
         seen = defaultdict[int, list[Sighting]](list)
-        online = []
+        online = dict[int, dict[int, Box]]()
         centre = np.array(next(iter(detections)).size[::-1]) / 2
         camera_px = np.cumsum([shift_at(centre, shift) for shift in shifts], 0)
         confirmed = dict[int, list[Sighting]]()
-        for frame, found in enumerate(map(tracker.without_splits, detections)):
-            online.append(tracker.update(found, shifts[frame], 1 / frame_rate))
+        for (previous, frame), found in zip(pairwise([-1, *frames]), detections, strict=True):
+            found = tracker.without_splits(found)
+            shift = shifts[frame] if frame == previous + 1 else camera_px[frame] - camera_px[previous]
+            online[frame] = tracker.update(found, shift, (frame - previous) / frame_rate)
             tracks = {track.detection: track for track in tracker.tracks if track.detection is not None}
-            for track, each in zip(
-                tracks.values(), sightings_in(frame, found, [*tracks], camera_px[frame]), strict=True
-            ):
+            sightings = sightings_in(frame, len(online), found, [*tracks], camera_px[frame])
+            for track, each in zip(tracks.values(), sightings, strict=True):
                 seen[track.number].append(each)
                 if track.is_confirmed:
                     confirmed[track.number] = seen[track.number]
@@ -186,14 +192,14 @@ class MultiObjectTracking:
             return int(numbers[np.searchsorted(starts, frame, "right") - 1])
 
         paths = defaultdict[int, dict[int, Box]](dict)
-        sure = [dict[int, Box]() for _ in online]
-        for number, sightings in confirmed.items():
-            for each in sightings:
+        sure = {frame: dict[int, Box]() for frame in frames}
+        for number, own in confirmed.items():
+            for each in own:
                 paths[linked(number, each.frame)][each.frame] = each.box
         for number, path in paths.items():
-            for frame, box in _smoothed(path, frame_rate):
+            for frame, box in _smoothed(path, frame_rate, sure):
                 sure[frame][number] = box + np.tile(camera_px[frame], 2)
-        return [(sure[t], {linked(n, t): box for n, box in shown.items()}) for t, shown in enumerate(online)]
+        return [(sure[t], {linked(n, t): box for n, box in shown.items()}) for t, shown in online.items()]
 
 
 def one_track(masks: ProbabilitySpool) -> ChunkTracks:
@@ -202,14 +208,14 @@ def one_track(masks: ProbabilitySpool) -> ChunkTracks:
     return ChunkTracks(ids=ids, confidence=_mean_probabilities(ids, masks.groups()), embeddings={})
 
 
-def _smoothed(path: dict[int, Box], frame_rate: float) -> Iterator[tuple[int, Box]]:
-    """Fill the short gaps of a track, and yield the moving average of its boxes by frame."""
+def _smoothed(path: dict[int, Box], frame_rate: float, frames: Container[int]) -> Iterator[tuple[int, Box]]:
+    """Fill the short gaps of a track, and yield the moving average of its boxes in those of ``frames`` that it has."""
     boxes = dict(path)
     radius = round(_SMOOTHING_SECONDS * frame_rate)
     for start, stop in pairwise(sorted(path)):
         if 1 < stop - start <= _MAX_FILLED_SECONDS * frame_rate:
             boxes.update(enumerate(np.linspace(path[start], path[stop], stop - start + 1), start))
-    for t in boxes:
+    for t in (t for t in boxes if t in frames):
         yield t, np.mean([boxes[t + n] for n in range(-radius, radius + 1) if t + n in boxes and t - n in boxes], 0)
 
 

@@ -137,6 +137,7 @@ class Track:
     def predict(self, shift: Float[np.ndarray, " 4"], seconds: float) -> None:
         """Move on to the next frame."""
         position, mixed, speed = self.covariance
+        speed = speed or max(_FIRST_SPEED, _FIRST_STEP / seconds) ** 2
         noise = _ACCELERATION**2 * seconds
         position += seconds * (2 * mixed + seconds * (speed + noise / 3))
         self.covariance = position, mixed + seconds * (speed + noise / 2), speed + noise
@@ -307,7 +308,7 @@ class Tracker:
             box = found.boxes[index]
             if not is_needed and found.scores[index] < config.min_score:
                 continue
-            track = matched.get(index) or self._start(found, index, seconds)
+            track = matched.get(index) or self._start(found, index)
             whole = shown[inside[index].argmax()] if inside[index].max(initial=0) > _INSIDE else None
             weight = 1.0 if is_needed else min(1.5, (float(found.scores[index]) / _SPLIT_SCORE) ** 4)
             track.evidence_seconds += seconds * weight * (_PART_EVIDENCE if inside[index].sum() > _INSIDE else 1)
@@ -318,7 +319,7 @@ class Tracker:
                 is_explained = is_explained | claims[index]
         return boxes
 
-    def _start(self, found: Detections, index: int, seconds: float) -> Track:
+    def _start(self, found: Detections, index: int) -> Track:
         self._num_tracks += 1
         track = Track(
             number=self._num_tracks,
@@ -327,7 +328,7 @@ class Tracker:
             origin=found.boxes[index],
             appearance=found.appearances[index],
             velocity=np.zeros(4),
-            covariance=(_NOISE**2, 0.0, max(_FIRST_SPEED, _FIRST_STEP / seconds) ** 2),
+            covariance=(_NOISE**2, 0.0, 0.0),  # that of the velocity depends on the time until the next frame
             detection=index,
         )
         self.tracks.append(track)

@@ -39,6 +39,8 @@ class Sighting:
     """An object in one frame. ``box`` is left, top, right and bottom, without the camera's motion."""
 
     frame: int
+    place: int
+    """Of the frame among the analysed ones."""
     box: Float[np.ndarray, " 4"]
     area_px: float
     appearance: Float[np.ndarray, " d"]
@@ -47,7 +49,7 @@ class Sighting:
 
 
 def sightings_in(
-    frame: int, found: Detections, indices: list[int], camera_px: Float[np.ndarray, " 2"]
+    frame: int, place: int, found: Detections, indices: list[int], camera_px: Float[np.ndarray, " 2"]
 ) -> Iterator[Sighting]:
     """Describe some detections of a frame, which the camera has displaced by ``camera_px`` since the first one."""
     boxes = found.boxes[indices]
@@ -58,6 +60,7 @@ def sightings_in(
     for row, index in enumerate(indices):
         yield Sighting(
             frame=frame,
+            place=place,
             box=boxes[row] - shift,
             area_px=float(areas[row]),
             appearance=found.appearances[index],
@@ -165,7 +168,7 @@ def _cut(track: int, sightings: Sequence[Sighting]) -> list[_Tracklet]:
     runs = list[list[Sighting]]()
     for index, each in enumerate(sightings):
         if each.is_alone and each.area_px > _WHOLE * np.median(areas[max(0, index - 15) : index + 16]):
-            if not runs or runs[-1][-1].frame < each.frame - 1:
+            if not runs or runs[-1][-1].place < each.place - 1:
                 runs.append([])
             runs[-1].append(each)
     runs = [run for run in runs if len(run) >= _MIN_FRAMES]

@@ -92,7 +92,7 @@ class AnnotatedWindow:
 
     def tracked(self, network: FrameDetector, count: int, stride: int) -> list[LabelledFrame]:
         """Return about every ``stride``-th of the first ``count`` frames, with the network's tracks as their labels."""
-        probabilities, tracks = find_tracks(network, self._footage, _TRACKING)
+        _, probabilities, tracks = find_tracks(network, self._footage, _TRACKING)
         verdicts = self._verdicts(tracks)
         keyframes = []
         for frame in {offset // stride: n for n, offset in enumerate(self._offsets) if offset < count}.values():
@@ -109,7 +109,7 @@ class AnnotatedWindow:
 
     def counts(self, network: FrameDetector, thresholds: Iterable[float]) -> list[BoxCounts]:
         """Score the labelled frames as the model would segment them with each threshold."""
-        probabilities, tracks = find_tracks(network, self._footage, _TRACKING)
+        _, probabilities, tracks = find_tracks(network, self._footage, _TRACKING)
 
         def at(threshold: float, each: AnnotatedFrame) -> BoxCounts:
             kept = (it.boxes[each.index] for it in tracks if it.score > threshold and each.index in it.boxes)

@@ -99,7 +99,7 @@ class LabelledWindow:
     def add_tracks(self, network: FrameDetector, min_size_px: float) -> None:
         """Track the objects that a network finds, and judge each; see ``kind_of``."""
         footage = self.footage
-        self._probabilities, found = find_tracks(network, footage, MultiObjectTracking())
+        _, self._probabilities, found = find_tracks(network, footage, MultiObjectTracking())
         self._is_near = tracks.near_objects(self.teacher, found, footage.size, len(footage))
         judge = partial(
             tracks.kind_of,

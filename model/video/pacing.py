@@ -1,0 +1,102 @@
+"""Decides which frames of a static camera the networks analyse. ``propagation`` makes the masks of the others.
+
+The interval follows how far the objects have moved for their size. A frame in which something appears is analysed at
+once, and one that equals the last analysed frame hardly ever. The decision never depends on later frames.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+
+from model.masks.regions import components
+from model.masks.resize import resize_area
+from model.masks.shapes import Image, Mask
+from model.networks.foreground_network import CELL_PX
+from model.video.background import mean_difference
+
+_NOISE_LEVELS = 4  # of 255, by which a cell may exceed twice the median change in a quiet frame
+_SUDDEN_LEVELS = 20  # by which it exceeds a multiple of its usual change when something appears
+_USUAL_FACTOR = 3
+_USUAL_RATE = 0.1  # per analysed frame
+_MIN_AREA_PX = 12  # the outline of a smaller region flickers too much to tell its speed
+_MAX_SHAKE_PX = 0.75
+_MAX_SPARSE_FRAMES = 2  # the longest interval in footage that has fewer frames in ``Pacing.max_seconds``
+_REACH = np.ones((9, 9), np.uint8)  # in cells; a change so near an object is its own, or its shadow's
+_NEIGHBOURS = np.ones((3, 3), np.uint8)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Pacing:
+    """How often the networks run while the camera is static."""
+
+    max_travel: float = 0.7
+    """The fraction of its size by which the typical object may move from one analysed frame to the next."""
+    max_seconds: float = 0.2
+    """The longest interval while anything changes, and so the longest delay with which a faint object is found."""
+    quiet_seconds: float = 1.0
+    """The interval while nothing changes."""
+
+
+EVERY_FRAME = Pacing(max_travel=0.0)
+
+
+class Pacer:
+    """Paces one camera. Ask ``is_due`` about every frame, and call ``observe`` after each analysed one.
+
+    Attributes:
+        seconds: the time since the last analysed frame.
+        stride: the number of frames since then.
+    """
+
+    def __init__(self, pacing: Pacing) -> None:
+        self._pacing = pacing
+        self._image: Image | None = None
+        self._interval = self.seconds = 0.0
+        self.stride = 0
+
+    def is_due(self, image: Image, seconds: float) -> bool:
+        """Return whether to analyse a frame, which has the working size and comes ``seconds`` after the last one."""
+        self.seconds += seconds
+        self.stride += 1
+        waited = self.seconds + seconds / 2  # the nearest frame, not the first one after the interval
+        if self._image is None or self._image.shape != image.shape:
+            self._image = None
+            return True
+        change = self._change = resize_area(mean_difference(image, self._image), self._usual.shape)
+        if not self._interval or waited > self._pacing.quiet_seconds:
+            return True
+        if change.max() <= _NOISE_LEVELS + 2 * np.median(change[::4, ::4]):
+            return False
+        longest = max(self._pacing.max_seconds, _MAX_SPARSE_FRAMES * seconds)
+        return waited > min(self._interval, longest) or bool((change > self._sudden).any())
+
+    def observe(self, image: Image, mask: Mask, camera_px: float) -> None:
+        """Take the foreground of an analysed frame, and how far the camera has displaced it since the previous one.
+
+        After more than a tremor, the next frame is due whatever it shows.
+        """
+        cells = (len(mask) // CELL_PX, mask.shape[1] // CELL_PX)
+        is_near = cv2.dilate(resize_area(mask * np.uint8(255), cells), _REACH) > 0
+        if self._image is None:
+            self._usual = np.zeros(cells, np.float32)
+            self._interval = 0.0
+        else:
+            self._usual += _USUAL_RATE * ~is_near * (cv2.dilate(self._change, _NEIGHBOURS) - self._usual)
+            self._interval = 0.0 if camera_px > _MAX_SHAKE_PX else self._next_interval(mask)
+        self._sudden = np.where(is_near, np.inf, _SUDDEN_LEVELS + _USUAL_FACTOR * self._usual)
+        self._image = image.copy()
+        self._mask = mask
+        self.seconds = 0.0
+        self.stride = 0
+
+    def _next_interval(self, mask: Mask) -> float:
+        """Return 0 if a region is new or has outrun its last place; only the next frame can tell which."""
+        regions = components(mask, _MIN_AREA_PX)[1]
+        travels = np.array([1 - self._mask[each.box][each.mask].mean() for each in regions])
+        if (travels == 1).any():
+            return 0.0
+        travel = np.average(travels, weights=[each.area**0.5 for each in regions]) if regions else 0.0
+        return self.seconds * self._pacing.max_travel / max(float(travel), 1e-3)
