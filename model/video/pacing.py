@@ -6,6 +6,7 @@ once, and one that equals the last analysed frame hardly ever. The decision neve
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 import cv2
@@ -18,14 +19,13 @@ from model.networks.foreground_network import CELL_PX
 from model.video.background import mean_difference
 
 _NOISE_LEVELS = 4  # of 255, by which a cell may exceed twice the median change in a quiet frame
-_SUDDEN_LEVELS = 20  # by which it exceeds a multiple of its usual change when something appears
-_USUAL_FACTOR = 3
-_USUAL_RATE = 0.1  # per analysed frame
+_SUDDEN_LEVELS = 20  # by which it exceeds twice its recent peak when something appears
+_PEAK_SECONDS = 3.0  # the time constant with which that peak fades
 _MIN_AREA_PX = 12  # the outline of a smaller region flickers too much to tell its speed
 _MAX_SHAKE_PX = 0.75
 _MAX_SPARSE_FRAMES = 2  # the longest interval in footage that has fewer frames in ``Pacing.max_seconds``
 _REACH = np.ones((9, 9), np.uint8)  # in cells; a change so near an object is its own, or its shadow's
-_NEIGHBOURS = np.ones((3, 3), np.uint8)
+_SURROUNDINGS = np.ones((5, 5), np.uint8)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,7 +65,7 @@ class Pacer:
         if self._image is None or self._image.shape != image.shape:
             self._image = None
             return True
-        change = self._change = resize_area(mean_difference(image, self._image), self._usual.shape)
+        change = self._change = resize_area(mean_difference(image, self._image), self._peaks.shape)
         if not self._interval or waited > self._pacing.quiet_seconds:
             return True
         if change.max() <= _NOISE_LEVELS + 2 * np.median(change[::4, ::4]):
@@ -81,12 +81,13 @@ class Pacer:
         cells = (len(mask) // CELL_PX, mask.shape[1] // CELL_PX)
         is_near = cv2.dilate(resize_area(mask * np.uint8(255), cells), _REACH) > 0
         if self._image is None:
-            self._usual = np.zeros(cells, np.float32)
+            self._peaks = np.zeros(cells, np.float32)
             self._interval = 0.0
         else:
-            self._usual += _USUAL_RATE * ~is_near * (cv2.dilate(self._change, _NEIGHBOURS) - self._usual)
+            fading = math.exp(-self.seconds / _PEAK_SECONDS)
+            self._peaks = np.maximum(fading * self._peaks, cv2.dilate(self._change, _SURROUNDINGS))
             self._interval = 0.0 if camera_px > _MAX_SHAKE_PX else self._next_interval(mask)
-        self._sudden = np.where(is_near, np.inf, _SUDDEN_LEVELS + _USUAL_FACTOR * self._usual)
+        self._sudden = np.where(is_near, np.inf, _SUDDEN_LEVELS + 2 * self._peaks)
         self._image = image.copy()
         self._mask = mask
         self.seconds = 0.0
@@ -95,8 +96,9 @@ class Pacer:
     def _next_interval(self, mask: Mask) -> float:
         """Return 0 if a region is new or has outrun its last place; only the next frame can tell which."""
         regions = components(mask, _MIN_AREA_PX)[1]
-        travels = np.array([1 - self._mask[each.box][each.mask].mean() for each in regions])
-        if (travels == 1).any():
+        around = cv2.dilate(self._mask.view(np.uint8), _SURROUNDINGS)
+        if not all(around[each.box].any() for each in regions):
             return 0.0
+        travels = [1 - self._mask[each.box][each.mask].mean() for each in regions]
         travel = np.average(travels, weights=[each.area**0.5 for each in regions]) if regions else 0.0
         return self.seconds * self._pacing.max_travel / max(float(travel), 1e-3)

@@ -75,14 +75,19 @@ class FramePrediction:
     """Confidence in 0..1 of each object of the chunk."""
     kinds: Mapping[int, Kind] = field(default_factory=dict)
     """The kind of each object of the chunk; empty if the model knows none."""
-    segments: Float[Tensor, "k h w"]
-    """Probabilities of the k segments before refinement; ``chunk.grouping`` names the foreground among them."""
     chunk: ChunkResult
     """The chunk that the frame belongs to."""
+    place: int
+    """Of the frame in that chunk."""
     removed: RemovedTracks = field(default_factory=RemovedTracks)
     """The tracks that were too small or too short, up to this frame; the last frame has the totals of the clip."""
     is_sharp: bool = False
     """Whether the mask comes from background subtraction, and was therefore not refined."""
+
+    @property
+    def segments(self) -> Float[Tensor, "k h w"]:
+        """Probabilities of the k segments before refinement; ``chunk.grouping`` names the foreground among them."""
+        return self.chunk.segments[self.place]
 
     @property
     def soft_mask(self) -> Float[Tensor, "H W"]:
@@ -96,7 +101,7 @@ class _CoarseFrame:
     """One frame of a chunk at the networks' resolution, with the ids of the clip."""
 
     chunk: ChunkResult
-    segments: Tensor
+    place: int
     foreground: Tensor
     is_sharp: bool
     own_ids: Ids
@@ -262,7 +267,7 @@ class VideoPredictor:
             named = {number: kind for number, kind in found.items() if number and kind.name != UNKNOWN} | named
             numbers = {*confidence, *found} - {0} if self.networks.kinds else ()
             kinds = {number: named.get(number) or found.get(number, Kind(UNKNOWN, 0.0)) for number in numbers}
-            for index, segments in enumerate(chunk.segments):
+            for index in range(len(chunk.segments)):
                 foreground = chunk.segments.group(index, chunk.grouping.segments)
                 if chunk.tracks.is_exact:
                     ids = identities.renumber(chunk.tracks.ids[index])
@@ -274,7 +279,7 @@ class VideoPredictor:
                 latest_ids = ids if ids.any() else latest_ids
                 yield _CoarseFrame(
                     chunk=chunk,
-                    segments=segments,
+                    place=index,
                     foreground=foreground,
                     is_sharp=index in chunk.sharp_frames,
                     own_ids=ids,
@@ -287,7 +292,8 @@ class VideoPredictor:
 
 def _upsampled(pair: tuple[_CoarseFrame, View]) -> FramePrediction:
     coarse, (image, _) = pair
-    if not isinstance(coarse.chunk.tracks, StreamTracks):
+    tracks = coarse.chunk.tracks
+    if not (isinstance(tracks, StreamTracks) or (tracks.is_exact and not coarse.own_ids.any())):
         return _prediction(coarse, resize_mask(coarse.foreground, image.shape[:2]))
     ids = np.zeros(image.shape[:2], coarse.own_ids.dtype)
     objects = upsample_regions(regions_in(coarse.own_ids), coarse.foreground.numpy(), ids.shape)  # as for live input
@@ -306,7 +312,7 @@ def _prediction(
         ids=painted[1],
         confidence=coarse.confidence,
         kinds=coarse.kinds,
-        segments=coarse.segments,
+        place=coarse.place,
         chunk=coarse.chunk,
         removed=coarse.removed,
         is_sharp=coarse.is_sharp,

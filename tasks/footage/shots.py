@@ -28,7 +28,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from model.masks.resize import resize_fast
+from model.masks.resize import resize_fast, resize_nearest
 from model.masks.shapes import Image
 from tasks.footage.frames import Frame
 
@@ -36,6 +36,7 @@ MAX_FLASH_FRAMES = 8
 """Longest flash. Also the number of frames that are read ahead at a candidate; other frames are yielded at once."""
 
 _THUMBNAIL_SIZE = (64, 48)  # width, height
+_SAMPLED_SIZE = (256, 192)  # the pixels that it averages
 _COARSE_SIZE = (24, 14)  # for the HSV difference: at this size a cut changes as much as at full size, motion much less
 _MIN_CHANGE = 10.0  # mean absolute HSV difference of a candidate, of 255
 _MIN_RATIO = 2.0  # of a candidate's change to the median change of its neighbours
@@ -138,7 +139,7 @@ class _CutDetector:
 def _thumbnails(frames: Iterable[Frame]) -> Iterator[_Thumbnail]:
     previous = None
     for frame in frames:
-        image = resize_fast(frame.image, _THUMBNAIL_SIZE[::-1])
+        image = resize_fast(resize_nearest(frame.image, _SAMPLED_SIZE[::-1]), _THUMBNAIL_SIZE[::-1])
         hsv = cv2.cvtColor(cv2.resize(image, _COARSE_SIZE, interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2HSV)
         yield _Thumbnail(frame, image, 0.0 if previous is None else float(cv2.absdiff(hsv, previous).mean()))
         previous = hsv

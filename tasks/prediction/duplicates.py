@@ -15,8 +15,9 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
-from model.masks.resize import resize_area, scaled_size
+from model.masks.resize import resize_fast, scaled_size
 from model.masks.shapes import Image
+from model.video.background import difference
 from tasks.footage.frames import Frame
 
 _THUMBNAIL_SIDE = 128  # of the frames that are compared; downscaling averages out noise, but not moving objects
@@ -84,9 +85,8 @@ class DuplicateScan:
             if self._first is None:
                 self._first = _thumbnail(frame.image)
             elif self.num_frames % _DRIFT_STRIDE == 1:
-                self.drift = max(
-                    self.drift, *frame_changes([self._first, resize_area(frame.image, self._first.shape[:2])])
-                )
+                later = resize_fast(frame.image, (len(self._first), self._first.shape[1]))
+                self.drift = max(self.drift, *frame_changes([self._first, later]))
             self.num_frames += 1
             yield frame
 
@@ -105,18 +105,17 @@ class DuplicateScan:
 
 
 def _thumbnail(image: Image) -> Image:
-    return resize_area(image, scaled_size(image.shape[0], image.shape[1], _THUMBNAIL_SIDE))
+    return resize_fast(image, scaled_size(image.shape[0], image.shape[1], _THUMBNAIL_SIDE))
 
 
 def frame_changes(frames: Iterable[Image]) -> Iterator[float]:
     """Yield each frame's difference to the previous one in its most changed pixels, 0 to 255; 0 for the first."""
-    previous: NDArray[np.int16] | None = None
-    for frame in frames:
-        current = frame.astype(np.int16)
+    previous = None
+    for current in frames:
         if previous is None:
             yield 0.0
         else:
-            differences = np.abs(current - previous).max(-1).ravel()
+            differences = difference(current, previous).ravel()
             count = max(1, int(_CHANGED_FRACTION * differences.size))
             yield float(np.partition(differences, -count)[-count:].mean())
         previous = current

@@ -161,17 +161,18 @@ def small(ids: Ids) -> Ids:
 
 def measure(ids: Ids, before: Ids | None) -> dict[int, Seen]:
     """Measure every object in a downsampled id map; ``before`` is the previous frame's map."""
+    extents = object_extents(ids)
     before = np.zeros_like(ids) if before is None else before
+    earlier_areas = np.bincount(before[before > 0], minlength=max(extents, default=0) + 1)
     seen = {}
-    for number, extent in object_extents(ids).items():
+    for number, extent in extents.items():
         mask = ids[extent.box()] == number
-        previous = before == number
-        common = np.count_nonzero(mask & previous[extent.box()])
+        common = np.count_nonzero(before[extent.box()][mask] == number)
         count, pieces = cv2.connectedComponents(mask.view(np.uint8))
         largest = extent.area if count == 2 else np.bincount(pieces[mask]).max()
         seen[number] = Seen(
             share=_rounded(extent.area / ids.size),
-            overlap=_rounded(common / (extent.area + np.count_nonzero(previous) - common)),
+            overlap=_rounded(common / (extent.area + earlier_areas[number] - common)),
             whole=_rounded(largest / extent.area),
             at_border=0 in (extent.top, extent.left, ids.shape[0] - extent.bottom, ids.shape[1] - extent.right),
         )

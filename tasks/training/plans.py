@@ -40,8 +40,12 @@ Pins = Sequence[DatasetPin]
 
 _MIN_KEYFRAMES = 30  # about ten seconds
 _LOGIT_SCALE = 0.25  # of the bundled head at the start of a training
-_LABELLED_STEPS = 300
+
+# A detector that trains for longer on little footage learns its teacher's errors.
+_MIN_DETECTOR_STEPS = 300
 _STEPS_PER_LABELLED_FRAME = 10
+_STEPS_PER_KEYFRAME = 6
+
 _REFERENCE_BATCH = 8  # of teacher.steps_per_keyframe
 
 
@@ -94,13 +98,16 @@ class TrainingPlan:
     def num_steps(self, pins: Pins) -> int:
         """Return the experiment's steps, or more if they grow with the footage. A larger batch needs fewer.
 
-        A few labelled frames are learned in fewer steps.
+        A detector learns a few labelled frames, or little footage, in fewer steps.
         """
-        num_samples = _REFERENCE_BATCH * self.experiment.teacher.steps_per_keyframe * self.num_keyframes(pins)
+        num_keyframes = self.num_keyframes(pins)
+        num_samples = _REFERENCE_BATCH * self.experiment.teacher.steps_per_keyframe * num_keyframes
         grown = round(num_samples / self.experiment.optimisation.global_batch_size)
         least = self.experiment.optimisation.num_steps
         if (labels := self.experiment.labels).fraction:
-            least = min(least, _LABELLED_STEPS + _STEPS_PER_LABELLED_FRAME * labels.num_frames)
+            least = min(least, _MIN_DETECTOR_STEPS + _STEPS_PER_LABELLED_FRAME * labels.num_frames)
+        elif self.episodes:
+            least = min(least, _MIN_DETECTOR_STEPS + _STEPS_PER_KEYFRAME * num_keyframes)
         return max(least, grown)
 
     def mask_terms(self, method: Method) -> list[MaskTerm]:

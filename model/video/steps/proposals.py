@@ -149,6 +149,9 @@ def _with_objects(
     coarse = estimate.coarse.clone()
     masks = ProbabilitySpool()
     for frame, (earlier, soft) in enumerate(zip(found.masks.groups(), objects, strict=True)):
+        if frame in found.skipped:
+            masks.repeat()
+            continue
         mask = torch.zeros_like(earlier) if replaced[frame] else earlier
         added = added_to(mask, soft, patch_px, is_sharp=frame in found.sharp_frames)
         masks.extend([torch.maximum(mask, resize_mask(added, mask.shape))])

@@ -138,6 +138,8 @@ class MultiObjectTracking:
         changed = defaultdict[int, list[float]](list)
         for frame, (labels, soft) in enumerate(zip(tracks.ids, prior, strict=True)):
             objects = regions_in(labels)
+            if not objects:
+                continue
             is_known = resize_linear(soft.numpy(), labels.shape) > 0.5
             for number, each in objects.items():
                 known_px = is_known[each.box][each.mask].sum()

@@ -31,9 +31,10 @@ def parts_of(frames: Iterable[Ids], embeddings: Mapping[int, Float[np.ndarray, "
     paths = defaultdict[int, _Path](dict)
     contacts = Counter[frozenset[int]]()
     for frame, ids in enumerate(frames):
-        for number, each in regions_in(ids).items():
+        objects = {number: each for number, each in regions_in(ids).items() if number in embeddings}
+        for number, each in objects.items():
             paths[number][frame] = (*each.centre.tolist(), float(max(each.mask.shape)), float(each.area))
-        contacts.update(set(_contacts(ids)))
+        contacts.update(set(_contacts(ids)) if len(objects) > 1 else ())
     for whole, part in combinations(sorted(embeddings, key=lambda number: -len(paths[number])), 2):
         if not (shared := sorted(paths[whole].keys() & paths[part].keys())):
             continue

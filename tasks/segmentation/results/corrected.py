@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -139,7 +140,7 @@ def _draw(
             ids=ids,
             extents=extents,
             overlay=objects_overlay(frame.image, ids, numbered=numbered, extents=extents, kinds=kinds),
-            probabilities=torch.stack([1 - small, small]),
+            segments=partial(torch.stack, [1 - small, small]),
             grouping=pieces.get(frame.index, pieces[0]),
             first=frame.index in pieces,
             confidence={number: clip.confidence.get(number, _MANUAL_CONFIDENCE) for number in extents},

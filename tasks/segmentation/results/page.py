@@ -90,12 +90,12 @@ class PageRows:
         self._rows: dict[int, Callable[[], PageRow]] = {}
         self._stride = 1
 
-    def offer(self, frame: Frame, seconds: float, probabilities: Tensor, overlay: Image) -> None:
+    def offer(self, frame: Frame, seconds: float, segments: Callable[[], Tensor], overlay: Image) -> None:
         """Keep the frame if its index is a multiple of the stride, which doubles when there are too many rows."""
         if frame.index % self._stride:
             return
         image, overlay = (resized(each, height=_ROW_HEIGHT) for each in (frame.image, overlay))
-        self._rows[frame.index] = partial(_draw_row, frame.index, seconds, image, probabilities.numpy(), overlay)
+        self._rows[frame.index] = partial(_draw_row, frame.index, seconds, image, segments().numpy(), overlay)
         if len(self._rows) >= 2 * _MIN_ROWS:
             self._stride *= 2
             self._rows = {index: row for index, row in self._rows.items() if index % self._stride == 0}

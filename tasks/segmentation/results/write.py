@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -80,7 +81,7 @@ class DrawnFrame:
     """A frame with its masks and its overlay.
 
     Attributes:
-        probabilities: Of its segments, [k, h, w]; ``grouping`` selects the foreground among them.
+        segments: Returns their probabilities, [k, h, w]; ``grouping`` selects the foreground among them.
         first: Whether it is the first frame of a chunk.
         confidence, kinds: Those of each object of the chunk.
     """
@@ -90,7 +91,7 @@ class DrawnFrame:
     ids: Ids
     extents: Mapping[int, Extent]
     overlay: Image
-    probabilities: Tensor
+    segments: Callable[[], Tensor]
     grouping: Grouping
     first: bool
     confidence: Mapping[int, float | None]
@@ -222,7 +223,7 @@ def draw_frames(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[Dra
             ids=found.ids,
             extents=extents,
             overlay=objects_overlay(frame.image, found.ids, numbered=numbered, extents=extents, kinds=found.kinds),
-            probabilities=found.segments,
+            segments=partial(found.chunk.segments.__getitem__, found.place),
             grouping=found.chunk.grouping,
             first=found.chunk is not chunk,
             confidence=found.confidence,
@@ -239,12 +240,10 @@ def write_clip(
     *,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] = lambda done: None,
-    fast: bool = False,
 ) -> ClipSummary:
     """Write overlay, masks and object label maps into the existing ``folder``.
 
     ``provenance`` is embedded in every PNG file. ``on_frame`` is called with the number of frames written so far.
-    ``fast`` is passed to the overlay's ``VideoWriter``.
     """
     clock = capture_clock(item, decode.limits())
     tally = _ClipTally(item, clock or playback_clock)
@@ -254,7 +253,7 @@ def write_clip(
         header = None if item.kind == "image" else probe(item, decode.limits())
         video = None
         if header:
-            video = stack.enter_context(open_video(folder / "overlay.mp4", item, decode, header=header, fast=fast))
+            video = stack.enter_context(open_video(folder / "overlay.mp4", item, decode, header=header, fast=True))
         measures = stack.enter_context(closing(FrameMeasures(folder)))
         for done, each in enumerate(stack.enter_context(prefetched(frames, FRAMES_AHEAD)), 1):
             frame = each.frame
@@ -317,7 +316,7 @@ class _ClipTally:
             self._latest = each.confidence
         self._objects.add(frame.index, each.extents, each.ids.size)
         self._cards.offer(self._clock(frame), each.extents, each.overlay)
-        self._rows.offer(frame, self._clock(frame), each.probabilities, each.overlay)
+        self._rows.offer(frame, self._clock(frame), each.segments, each.overlay)
 
     def summary(self, notices: tuple[str, ...]) -> ClipSummary:
         """Return the summary. It has no cards if the foreground was not split into instances."""

@@ -328,7 +328,7 @@ class ClipRun:
                 frames = stack.enter_context(closing(predict_clip(predictor, clip, chunks)))
                 seen = draw_frames(formats.collect(findings.collect(frames)))
                 on_frame = partial(counter.report, "writing")
-                summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, fast=is_realtime)
+                summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame)
             summary = formats.finish(summary, self._exporting(progress, summary))
             warning = findings.warning(config.track_filter) or empty_result_warning(summary, findings, self.loaded.spec)
             warning = UNCORRECTED if self.results.keep_corrections(item.clip, folder) else warning

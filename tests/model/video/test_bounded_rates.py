@@ -57,8 +57,7 @@ def test_skipped_frames_follow_a_jerking_camera(stride):
 @pytest.mark.slow
 def test_a_long_static_chunk_needs_appearance_in_24_frames():
     frames, truth = map(np.stack, zip(*traffic(49, 3, speed_px=3), strict=True))
-    alternating = replace(presets.QUICK.pipeline.change, max_frame_rate=5.0)
-    config = presets.QUICK.with_settings(change=alternating, refinement=None).with_max_pixels(144 * 256)
+    config = presets.QUICK.with_settings(refinement=None).with_max_pixels(144 * 256)
     parts = {"segmenter": load_motion_model().method, "flow_estimator": DisEstimator("light")}
     predictor = VideoPredictor(config, networks_of(**parts, objectness=Colours, foreground=bundled_foreground()))
     with patch.object(Colours, "segment", autospec=True, side_effect=Colours.segment) as network:

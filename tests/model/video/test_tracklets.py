@@ -9,7 +9,9 @@ from model.video.tracking.tracklets import Sighting, TrustingLinking
 def track(frames, alone):
     box = np.array([20.0, 20, 40, 40])
     return [
-        Sighting(frame=t, box=box, area_px=400.0, appearance=np.ones(3), is_alone=t in alone, is_at_border=False)
+        Sighting(
+            frame=t, place=t, box=box, area_px=400.0, appearance=np.ones(3), is_alone=t in alone, is_at_border=False
+        )
         for t in frames
     ]
 

@@ -73,7 +73,7 @@ def test_a_ball_that_flies_farther_than_its_size_and_bounces_keeps_its_id():
     times = np.arange(40)
     places = zip(20 + np.abs(22 * times % 660 - 330), 200 - (150 * np.abs(np.sin(times / 5))).astype(int), strict=True)
     detections = [detect(IMAGE, mask_of((x, y, x + 10, y + 10)), None, 0.0) for x, y in places]
-    frames = MultiObjectTracking().track_boxes(detections, [np.zeros(2)] * 40, 30.0)
+    frames = MultiObjectTracking().track_boxes(detections, [np.zeros(2)] * 40, 30.0, range(40))
     assert [list(sure) for sure, _ in frames] == [list(frames[0][0])] * 40
     assert len(frames[0][0]) == 1
 

@@ -22,11 +22,13 @@ from model.masks.regions import regions_in
 from model.methods.detector import Detector, FrameDetector
 from model.networks.frozen_vit import FrozenVit
 from model.video.background import temporal_median
-from model.video.detection import find_from_middle
+from model.video.detection import find_tracks
 from model.video.detector_stream import DetectorStream
 from model.video.familiarity import NEW_CAMERA, UNFAMILIAR, UNTESTED, why_unsuited
-from model.video.objects import find_objects
+from model.video.footage import Footage
+from model.video.pacing import Pacing
 from model.video.plate import RunningPlate
+from model.video.tracking.multi_object import MultiObjectTracking
 from model.weights import load_state_dict
 from pipelines.runtime.environment import EXPERIMENTS
 from tasks.base.errors import DatasetError, WeightsError
@@ -145,17 +147,17 @@ def test_it_streams(model, pan_px, seconds_before):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("speed_px", "max_searches"), [(2, 1.5), (70, 5.5)], ids=["slow", "faster than the margin"])
-def test_a_search_near_the_known_objects_finds_what_a_whole_search_finds(model, speed_px, max_searches):
+@pytest.mark.parametrize(("speed_px", "counts"), [(1, range(5, 9)), (18, [21])], ids=["slow", "fast"])
+def test_it_analyses_as_many_frames_as_an_object_needs(model, speed_px, counts):
     network = load_model(model).method.network
-    plate = np.tile(balls(7, speed_px=SIZE[1])[0][-1], (3, 3, 1))
-    pairs = [(cv2.circle(plate.copy(), (40 + speed_px * time, 150), 7, (230, 70, 30), -1), plate) for time in range(5)]
-    with patch.object(network, "find", wraps=network.find) as find:
-        found = find_from_middle(network, pairs)
-    assert sum(call.args[0].numel() for call in find.call_args_list) < max_searches * plate.size
-    for ours, whole in zip(found, find_objects(network, pairs), strict=True):
-        np.testing.assert_allclose(ours.boxes[0], whole.boxes[0], atol=1)
-        assert (ours.probability > 0.5).sum() == pytest.approx((whole.probability > 0.5).sum(), rel=0.1)
+    plate = np.tile(balls(7, speed_px=SIZE[1])[0][-1], (1, 3, 1))
+    places = [(20 + speed_px * time, SIZE[0] // 2) for time in range(21)]
+    footage = Footage((cv2.circle(plate.copy(), each, 7, (230, 70, 30), -1) for each in places), 25.0, plate.size // 3)
+    analysed, _, tracks = find_tracks(network, footage, MultiObjectTracking(), pacing=Pacing())
+    boxes = max(tracks, key=lambda track: track.score).boxes
+    assert len(analysed) in counts
+    assert list(boxes) == list(analysed)
+    np.testing.assert_allclose([boxes[t][::2].mean() for t in boxes], [places[t][0] for t in boxes], atol=3)
 
 
 @pytest.mark.slow
