@@ -7,12 +7,13 @@ once, and one that equals the last analysed frame hardly ever. The decision neve
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import cv2
 import numpy as np
 
-from model.masks.regions import components
+from model.masks.regions import Region, components
 from model.masks.resize import resize_area
 from model.masks.shapes import Image, Mask
 from model.networks.foreground_network import CELL_PX
@@ -24,7 +25,7 @@ _PEAK_SECONDS = 3.0  # the time constant with which that peak fades
 _MIN_AREA_PX = 12  # the outline of a smaller region flickers too much to tell its speed
 _MAX_SHAKE_PX = 0.75
 _MAX_SPARSE_FRAMES = 2  # the longest interval in footage that has fewer frames in ``Pacing.max_seconds``
-_REACH = np.ones((9, 9), np.uint8)  # in cells; a change so near an object is its own, or its shadow's
+_MIN_REACH_PX = 16  # a change so near an object, or within half its length, is its own or its shadow's
 _SURROUNDINGS = np.ones((5, 5), np.uint8)
 
 
@@ -79,23 +80,26 @@ class Pacer:
         After more than a tremor, the next frame is due whatever it shows.
         """
         cells = (len(mask) // CELL_PX, mask.shape[1] // CELL_PX)
-        is_near = cv2.dilate(resize_area(mask * np.uint8(255), cells), _REACH) > 0
+        regions = components(mask, _MIN_AREA_PX)[1]
         if self._image is None:
             self._peaks = np.zeros(cells, np.float32)
             self._interval = 0.0
         else:
             fading = math.exp(-self.seconds / _PEAK_SECONDS)
             self._peaks = np.maximum(fading * self._peaks, cv2.dilate(self._change, _SURROUNDINGS))
-            self._interval = 0.0 if camera_px > _MAX_SHAKE_PX else self._next_interval(mask)
-        self._sudden = np.where(is_near, np.inf, _SUDDEN_LEVELS + 2 * self._peaks)
+            self._interval = 0.0 if camera_px > _MAX_SHAKE_PX else self._next_interval(regions)
+        self._sudden = _SUDDEN_LEVELS + 2 * self._peaks
+        for each in regions:
+            reach_px = max(_MIN_REACH_PX, max(each.mask.shape) // 2)
+            near = (slice(max(0, it.start - reach_px) // CELL_PX, (it.stop + reach_px) // CELL_PX) for it in each.box)
+            self._sudden[tuple(near)] = np.inf
         self._image = image.copy()
         self._mask = mask
         self.seconds = 0.0
         self.stride = 0
 
-    def _next_interval(self, mask: Mask) -> float:
+    def _next_interval(self, regions: Sequence[Region]) -> float:
         """Return 0 if a region is new or has outrun its last place; only the next frame can tell which."""
-        regions = components(mask, _MIN_AREA_PX)[1]
         around = cv2.dilate(self._mask.view(np.uint8), _SURROUNDINGS)
         if not all(around[each.box].any() for each in regions):
             return 0.0

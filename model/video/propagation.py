@@ -207,7 +207,7 @@ def _filled(analysed: Iterable[tuple[int, Soft, Ids]], image_at: Callable[[int],
     before = None
     start = -1
     for frame, probability, ids in analysed:
-        after = Analysed.after(before, frame - start, image_at(frame), probability, regions_in(ids))
+        after = Analysed.after(before, float(frame - start), image_at(frame), probability, regions_in(ids))
         for skipped in range(start + 1, frame):
             assert before
             yield interpolated(before, after, image_at(skipped), float(skipped - start), float(frame - start))

@@ -52,13 +52,15 @@ def unfinished_gpu_size(wanted: Training, runs_root: str) -> list[Override]:
 
 
 def unfinished_steps(wanted: Training, runs_root: str) -> int | None:
-    """Return the steps of the same training if a release that recorded no dataset's content has left it unfinished.
+    """Return the steps of the same training if an earlier release has left it unfinished.
 
-    Those releases drew another sample of a large dataset, and did not count the steps in samples.
+    Release 0.6.0 gave little footage all steps of the preset. Those before it recorded no dataset's content, drew
+    another sample of a large dataset, and did not count the steps in samples.
     """
     for _, started in _unfinished(wanted, runs_root, {"optimisation.num_steps"}):
-        if not started.datasets[0].content:
-            return started.experiment.optimisation.num_steps
+        num_steps = started.experiment.optimisation.num_steps
+        if not started.datasets[0].content or num_steps == wanted.experiment.optimisation.num_steps:
+            return num_steps
     return None
 
 

@@ -97,7 +97,7 @@ def test_a_faint_object_or_a_speck_at_the_border_must_move(monkeypatch, left, si
     soft = np.zeros(PHOTO.shape[:2], np.float32)
     soft[50 : 50 + side, left : left + side] = level
     found = (FrameForeground(probability=np.roll(soft, speed * time, 1), shift_px=np.zeros(2)) for time in range(4))
-    monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
+    monkeypatch.setattr(ForegroundDetector, "update", lambda *_, stride: next(found))
     assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count
 
 
@@ -107,7 +107,7 @@ def test_in_haze_an_object_must_be_sure_even_if_it_moves(monkeypatch, level, cou
     soft = np.zeros(PHOTO.shape[:2], np.float32)
     soft[50:70, 50:70] = level
     found = (FrameForeground(probability=np.roll(soft, 3 * t, 1), shift_px=np.zeros(2), is_hazy=True) for t in range(4))
-    monkeypatch.setattr(ForegroundDetector, "update", lambda *_: next(found))
+    monkeypatch.setattr(ForegroundDetector, "update", lambda *_, stride: next(found))
     assert [len(stream.update(PHOTO).objects) for _ in range(4)][-1] == count
 
 

@@ -78,13 +78,13 @@ def test_the_batch_fits_the_workers(dataset, monkeypatch, workers, num_gpus, are
         monkeypatch.setattr(ray_train, name, lambda *_: None)
     sent, scaling, *_ = seen_in(ray_train, "_fit", lambda: ray_train.train_on_ray(job, None))
     assert (scaling.use_gpu, scaling.max_workers) == (device == "cuda", most)
-    assert size_on(sent, device, most) == (batch, 1, 1200)
-    assert size_on(sent, "cuda", 2) == (48, 1, 1200)  # after a restart with other workers
+    assert size_on(sent, device, most) == (batch, 1, 306)
+    assert size_on(sent, "cuda", 2) == (48, 1, 306)  # after a restart with other workers
 
 
 def test_a_chosen_batch_stays(dataset):
     job = job_of(dataset, "optimisation.global_batch_size=12", "method.width=2")
-    assert size_on(job, "cuda", 4) == size_on(job, "cpu", 1) == (12, 2, 1200)
+    assert size_on(job, "cuda", 4) == size_on(job, "cpu", 1) == (12, 2, 306)
 
 
 def test_a_legacy_training_from_gpus_resumes_with_the_batch_of_a_cpu(dataset, monkeypatch):
