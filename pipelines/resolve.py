@@ -235,6 +235,7 @@ def _fitted_to_footage(
     overrides = (*stored_gap_overrides(config, pins), *unfinished_gpu_size(wanted, settings.runs_root), *overrides)
     config = choice.config(*overrides)
     if config.teacher.steps_per_keyframe:
+        wanted = replace(wanted, experiment=config.stages()[0])
         num_steps = unfinished_steps(wanted, settings.runs_root) or plan_training(config, sample).num_steps(pins)
         config = choice.config(Override("optimisation.num_steps", num_steps), *overrides)
     return config, sample

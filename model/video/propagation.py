@@ -37,7 +37,7 @@ _NEAR_PX = 7
 
 _MARGIN_PX = 4  # moves with an object, which explains the edge of its shadow
 _MARGIN = np.ones((2 * _MARGIN_PX + 1,) * 2, np.uint8)
-_NEIGHBOURS = np.ones((3, 3), np.uint8)
+_RIM = np.ones((5, 5), np.uint8)
 
 
 class Propagated(NamedTuple):
@@ -67,7 +67,7 @@ class Analysed:
         is_object = np.zeros(probability.shape, np.uint8)
         for region in objects.values():
             is_object[region.box] |= region.mask
-        is_object = cv2.dilate(is_object, _NEIGHBOURS, iterations=2)
+        is_object = cv2.dilate(is_object, _RIM)
         plate = image.copy()
         velocities = {}
         if previous and previous.image.shape == image.shape:
@@ -173,8 +173,8 @@ def _propagated(image: Image, sources: Sequence[_Source], numbers: Mapping[int, 
             cv2.accumulateProduct(own, probability[window], total)
             weights += own
     ids = result.ids[window]
-    for reach in (_NEIGHBOURS, _MARGIN):
-        cv2.copyTo(cv2.dilate(ids, reach), (ids == 0).view(np.uint8), ids)
+    _grow(ids, _RIM)
+    _grow(ids, _MARGIN)
     np.divide(total * (ids > 0), weights, out=result.probability[window])
     ids *= result.probability[window] > 0.5
     return result
@@ -185,10 +185,16 @@ def _paint(objects: Sequence[Mapping[int, Region]], ids: Ids) -> None:
     nearest, *others = objects
     for number, region in nearest.items():
         ids[region.box][region.mask] = number
+    if others:  # else an object would get a fringe from one that it hides
+        _grow(ids, _RIM)
     for number, region in (item for each in others for item in each.items()):
         is_free = region.mask & (ids[region.box] == 0)
         if number in nearest or 2 * np.count_nonzero(is_free) > region.area:
             ids[region.box][is_free] = number
+
+
+def _grow(ids: Ids, reach: np.ndarray) -> None:
+    cv2.copyTo(cv2.dilate(ids, reach), (ids == 0).view(np.uint8), ids)
 
 
 def in_all_frames(
