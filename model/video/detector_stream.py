@@ -19,7 +19,7 @@ from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import Stabiliser
 from model.video.footage import camera_image, zoomed_shift, zoomed_transform
 from model.video.objects import as_detections, find_objects, painted, scores_of, track_score, within
-from model.video.pacing import Pacing
+from model.video.pacing import LIVE
 from model.video.registration import Shift, register, shift_at
 from model.video.streams import PacedStream, StreamFrame
 from model.video.tracking.tracker import Tracker, TrackerConfig
@@ -88,7 +88,7 @@ class DetectorStream(PacedStream):
     def __init__(
         self, detector: Detector, frame_rate: float, max_pixels: int | None = None, min_area_fraction: float = 0.0
     ) -> None:
-        super().__init__(Pacing(), frame_rate)
+        super().__init__(LIVE, frame_rate)
         self._network = folded(detector.network)
         self._threshold = float(detector.threshold)
         self._max_pixels = max_pixels or int(detector.max_pixels)

@@ -24,12 +24,11 @@ from model.networks.foreground_network import (
 from model.video.background import IDENTITY, Background, warp_affine
 from model.video.camera import CameraEstimation, displacement_px, relative
 from model.video.follower import CameraFollower
-from model.video.plate import RunningPlate, Slices
+from model.video.plate import SETTLED_FRAMES, RunningPlate, Slices
 from model.video.registration import CameraStep, shift_at
 
 _MARGIN_TILES = np.ones((5, 5), np.uint8)  # the context that the network gets around a change
 _MAX_FOLLOWED_ERROR_PX = 0.75
-_YOUNG_FRAMES = 24
 _WINDOW_STEP_PX = 64  # few distinct sizes, because the convolution library prepares its kernels for each
 _PASS_OVERHEAD_PX = 10_000  # a network pass takes as long as this many more pixels
 
@@ -134,7 +133,7 @@ class ForegroundDetector:
         probability, stale, cells = self._run_network(plate, prior, tiles, is_hazy)
         plate.update(probability, stale, seconds, stride)
         self._maintain(plate, seconds)
-        is_settled = plate.num_frames >= _YOUNG_FRAMES and not self._follower.is_moving
+        is_settled = plate.num_frames >= SETTLED_FRAMES and not self._follower.is_moving
         return FrameForeground(
             probability=warp_affine(probability, transform),
             shift_px=shift_at(np.array(image.shape[1::-1]) / 2, shift),

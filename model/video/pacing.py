@@ -23,7 +23,7 @@ _NOISE_LEVELS = 4  # of 255, by which a cell may exceed twice the median change 
 _SUDDEN_LEVELS = 20  # by which it exceeds twice its recent peak when something appears
 _PEAK_SECONDS = 3.0  # the time constant with which that peak fades
 _MIN_AREA_PX = 12  # the outline of a smaller region flickers too much to tell its speed
-_MAX_SHAKE_PX = 0.75
+_MAX_SHAKE_PX = 0.3
 _MAX_SPARSE_FRAMES = 2  # the longest interval in footage that has fewer frames in ``Pacing.max_seconds``
 _MIN_REACH_PX = 16  # a change so near an object, or within half its length, is its own or its shadow's
 _SURROUNDINGS = np.ones((5, 5), np.uint8)
@@ -42,6 +42,9 @@ class Pacing:
 
 
 EVERY_FRAME = Pacing(max_travel=0.0)
+
+LIVE = Pacing(max_travel=0.4, max_seconds=0.12)
+"""A stream must extrapolate its objects, which is less exact than interpolating them."""
 
 
 class Pacer:

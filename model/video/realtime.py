@@ -21,7 +21,7 @@ from model.networks.foreground_network import ForegroundNetwork, InstanceNetwork
 from model.video.camera import CameraEstimation
 from model.video.chunk import MAX_BURST_FRAMES, ChunkResult, Networks, Observer, Pipeline, SegmentChunk
 from model.video.foreground import ForegroundDetection, ForegroundDetector, FrameForeground
-from model.video.pacing import Pacing
+from model.video.pacing import LIVE, Pacing
 from model.video.spool import ProbabilitySpool
 from model.video.streams import PacedStream, StreamFrame
 from model.video.tracking.detection import detect
@@ -62,7 +62,7 @@ class StreamConfig:
     """How far the camera may shake."""
     tracker: TrackerConfig = field(default_factory=TrackerConfig)
     """Assigns the ids."""
-    pacing: Pacing = field(default_factory=Pacing)
+    pacing: Pacing = LIVE
     """Which frames the networks analyse."""
 
 
