@@ -1,6 +1,6 @@
-"""The wall time of whole ``gwm segment`` commands, paired with those of another checkout, and how it scales.
+"""The time of whole ``gwm segment`` commands, paired with those of another checkout, and how it scales.
 
-    git worktree add ../before 4a3253b
+    git worktree add ../before 1a9b35e
     python -m benchmarks speed --against ../before
 
 Run it on an idle machine. Each command first runs on three frames, so that no run pays for downloads or bytecode.
@@ -43,8 +43,10 @@ class Case(NamedTuple):
 CASES = {
     "moving": Case(None, (854, 480), 150, 24),
     "moving-realtime": Case(None, (854, 480), 150, 24, ("--model", "realtime")),
-    "static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 500, 25),
-    "static-realtime": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 500, 25, ("--model", "realtime")),
+    "static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 1500, 25),
+    "static-realtime": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 1500, 25, ("--model", "realtime")),
+    "quiet": Case("nothing_moves/fixed_empty_office.mp4", (640, 480), 1500, 25),
+    "quiet-realtime": Case("nothing_moves/fixed_empty_office.mp4", (640, 480), 1500, 25, ("--model", "realtime")),
     "short-static": Case("long_unlabelled/dual_carriageway.mp4", (640, 480), 60, 25),
     "realtime": Case("long_unlabelled/road_from_above.mp4", (1920, 1080), 300, 30, ("--model", "realtime")),
 }
@@ -93,7 +95,8 @@ def decoding_seconds(video: Path) -> float:
 def report(name: str, cost: Cost, ours: Cost) -> None:
     times = f"{cost.seconds:7.1f} s {cost.cpu_seconds:7.1f} s of CPU"
     sizes = f"{cost.peak_mb:6.0f} MB of memory {cost.written_mb:6.1f} MB written"
-    print(f"  {name:<28}{times} {sizes} {cost.seconds / ours.seconds:6.2f} x the time", flush=True)
+    ratios = f"{cost.seconds / ours.seconds:6.2f} x the time {cost.cpu_seconds / ours.cpu_seconds:6.2f} x the CPU time"
+    print(f"  {name:<28}{times} {sizes} {ratios}", flush=True)
 
 
 def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
@@ -110,7 +113,9 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
         report(str(given.against), other, ours)
     if (given.model or given.train) and not case.options:
         model = given.model or train_detector(video)
-        report("with the model", min(run(video, "--model", model) for _ in range(given.rounds)), ours)
+        for each in checkouts:
+            cost = min(run(video, "--model", model, checkout=each) for _ in range(given.rounds))
+            report(f"{each or 'this checkout'}, with the model", cost, ours)
     if given.frame_rates:
         slow = write_clip(case._replace(fps=30, num_frames=case.num_frames // 2), frames[::2], folder)
         report("at 30 frames/s", half := run(slow, *case.options), half)

@@ -133,7 +133,7 @@ class ForegroundDetector:
         probability, stale, cells = self._run_network(plate, prior, tiles, is_hazy)
         plate.update(probability, stale, seconds, stride)
         self._maintain(plate, seconds)
-        is_settled = plate.num_frames >= SETTLED_FRAMES and not self._follower.is_moving
+        is_settled = plate.num_frames >= self._num_young_frames and not self._follower.is_moving
         return FrameForeground(
             probability=warp_affine(probability, transform),
             shift_px=shift_at(np.array(image.shape[1::-1]) / 2, shift),
@@ -156,6 +156,7 @@ class ForegroundDetector:
         plate = self._plate
         assert plate is not None
         plate.settle(samples, background.support)
+        self._num_young_frames = 0
         back = relative(self._follower.stabiliser.update(first), IDENTITY)
         plate.resume_at(warp_affine(first, back, background.plate))
 
@@ -165,6 +166,7 @@ class ForegroundDetector:
         nothing, self._covered_seconds = np.zeros((2, *image.shape[:2]), np.float32)
         self._plate.update(nothing, nothing, seconds)
         self._unchecked_seconds = 0.0
+        self._num_young_frames = SETTLED_FRAMES
         return FrameForeground(probability=nothing, shift_px=np.zeros(2))
 
     def _maintain(self, plate: RunningPlate, seconds: float) -> None:
