@@ -104,7 +104,7 @@ def _paced(network: FrameDetector, footage: Footage, pacing: Pacing) -> Iterator
         is_last = not (footage.has_plate(frame) and footage.has_plate(frame + 1))
         if pacer.is_due(image, 1 / footage.frame_rate) or is_last:
             (found,) = find_objects(network, [footage.pair(frame)])
-            pacer.observe(image, found.foreground, math.inf if is_last else math.hypot(*shift_px))
+            pacer.observe(found.foreground, math.inf if is_last else math.hypot(*shift_px))
             shift_px = np.zeros(2)
             yield frame, found
 

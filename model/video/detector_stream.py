@@ -112,7 +112,7 @@ class DetectorStream(PacedStream):
         plate, shift = self._plate.update(frame, seconds)
         (found,) = find_objects(self._network, [(frame, plate)])
         camera_px = math.inf if self._plate.is_camera_moving else math.hypot(*shift_at(np.zeros(2), shift))
-        self._pacer.observe(frame, found.foreground, camera_px)
+        self._pacer.observe(found.foreground, camera_px)
         detections = as_detections(frame, found)
         boxes = self._tracker.update(detections, shift, seconds)
         alive = {track.number for track in self._tracker.tracks}

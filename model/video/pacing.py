@@ -7,19 +7,21 @@ once, and one that equals the last analysed frame hardly ever. The decision neve
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 import cv2
 import numpy as np
+from jaxtyping import UInt8
 
 from model.masks.regions import Region, components
-from model.masks.resize import resize_area
+from model.masks.resize import resize_fast
 from model.masks.shapes import Image, Mask
 from model.networks.foreground_network import CELL_PX
 from model.video.background import mean_difference
 
-_NOISE_LEVELS = 4  # of 255, by which a cell may exceed twice the median change in a quiet frame
+_NOISE_LEVELS = 5  # of 255, by which a cell may exceed twice the median change in a quiet frame
+_NOISE_SHARE = 0.15  # the same as a fraction of the contrast, since the objects of a dark or hazy scene are faint
 _SUDDEN_LEVELS = 20  # by which it exceeds twice its recent peak when something appears
 _PEAK_SECONDS = 3.0  # the time constant with which that peak fades
 _MIN_AREA_PX = 12  # the outline of a smaller region flickers too much to tell its speed
@@ -47,6 +49,24 @@ LIVE = Pacing(max_travel=0.4, max_seconds=0.12)
 """A stream must extrapolate its objects, which is less exact than interpolating them."""
 
 
+def unchanged_since(images: Iterable[Image]) -> Iterator[int]:
+    """Yield for each image the place of the one that began its run of images which differ only by noise."""
+    first = None
+    for place, cells in enumerate(map(_cells, images)):
+        if first is None or not _is_noise(mean_difference(cells, first[1]), cells):
+            first = place, cells
+        yield first[0]
+
+
+def _cells(image: Image) -> Image:
+    return resize_fast(image, (len(image) // CELL_PX, image.shape[1] // CELL_PX))
+
+
+def _is_noise(change: UInt8[np.ndarray, "h w"], cells: Image) -> bool:
+    contrast = float(cv2.meanStdDev(cells)[1].mean())
+    return bool(change.max() <= min(_NOISE_LEVELS, _NOISE_SHARE * contrast) + 2 * np.median(change[::4, ::4]))
+
+
 class Pacer:
     """Paces one camera. Ask ``is_due`` about every frame, and call ``observe`` after each analysed one.
 
@@ -57,7 +77,7 @@ class Pacer:
 
     def __init__(self, pacing: Pacing) -> None:
         self._pacing = pacing
-        self._image: Image | None = None
+        self._reference: Image | None = None
         self._interval = self.seconds = 0.0
         self.stride = 0
 
@@ -66,26 +86,26 @@ class Pacer:
         self.seconds += seconds
         self.stride += 1
         waited = self.seconds + seconds / 2  # the nearest frame, not the first one after the interval
-        if self._image is None or self._image.shape != image.shape:
-            self._image = None
+        self._cells = _cells(image)
+        if self._reference is None or self._reference.shape != self._cells.shape:
+            self._reference = None
             return True
-        change = self._change = resize_area(mean_difference(image, self._image), self._peaks.shape)
+        change = self._change = mean_difference(self._cells, self._reference)
         if not self._interval or waited > self._pacing.quiet_seconds:
             return True
-        if change.max() <= _NOISE_LEVELS + 2 * np.median(change[::4, ::4]):
+        if _is_noise(change, self._cells):
             return False
         longest = max(self._pacing.max_seconds, _MAX_SPARSE_FRAMES * seconds)
         return waited > min(self._interval, longest) or bool((change > self._sudden).any())
 
-    def observe(self, image: Image, mask: Mask, camera_px: float) -> None:
-        """Take the foreground of an analysed frame, and how far the camera has displaced it since the previous one.
+    def observe(self, mask: Mask, camera_px: float) -> None:
+        """Take the foreground of the frame that was due, and how far the camera has moved since the last such one.
 
         After more than a tremor, the next frame is due whatever it shows.
         """
-        cells = (len(mask) // CELL_PX, mask.shape[1] // CELL_PX)
         regions = components(mask, _MIN_AREA_PX)[1]
-        if self._image is None:
-            self._peaks = np.zeros(cells, np.float32)
+        if self._reference is None:
+            self._peaks = np.zeros(self._cells.shape[:2], np.float32)
             self._interval = 0.0
         else:
             fading = math.exp(-self.seconds / _PEAK_SECONDS)
@@ -96,7 +116,7 @@ class Pacer:
             reach_px = max(_MIN_REACH_PX, max(each.mask.shape) // 2)
             near = (slice(max(0, it.start - reach_px) // CELL_PX, (it.stop + reach_px) // CELL_PX) for it in each.box)
             self._sudden[tuple(near)] = np.inf
-        self._image = image.copy()
+        self._reference = self._cells
         self._mask = mask
         self.seconds = 0.0
         self.stride = 0

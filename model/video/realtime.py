@@ -120,7 +120,7 @@ class Stream(PacedStream):
             self._size = small.shape[:2]
             self._id_of_track = {}
         mask = found.probability > 0.5
-        self._pacer.observe(small, mask, found.camera_px)
+        self._pacer.observe(mask, found.camera_px)
         detections = detect(small, mask, self._instances, self._config.tracker.min_area, cells=found.cells)
         detections = self._tracker.without_splits(detections)
         regions = detections.divide(self._tracker.update(detections, found.step or found.shift_px, seconds))

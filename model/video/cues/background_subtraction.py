@@ -293,7 +293,7 @@ class BackgroundSubtraction:
             for index, image in enumerate(images):
                 if pacer.is_due(image, seconds) or index in samples:
                     found = update(detector, index, analysed[-1] if analysed else -1)
-                    pacer.observe(image, found.probability > 0.5, found.camera_px)
+                    pacer.observe(found.probability > 0.5, found.camera_px)
                     analysed.append(index)
                     done((stretch.frames.start + index / 2) / len(chunk))
                     yield found

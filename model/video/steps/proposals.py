@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
 from typing import ClassVar
 
 import numpy as np
@@ -25,6 +26,7 @@ from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.proposals import Proposal, Proposals, added_to, moving_layers, spread, weak_motion
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
 from model.video.masks import as_tensor
+from model.video.pacing import unchanged_since
 from model.video.spool import ProbabilitySpool
 from model.video.steps.base import Context, Estimate, Step
 
@@ -74,15 +76,15 @@ class AddProposedObjects(Step):
         return _with_objects(estimate, _in_all_frames(seen, verified, indices, flow), seen[0].patch_px, replaced)
 
     def _proposals(self, indices: list[int], found: ChunkMasks, context: Context) -> Iterator[tuple[Proposal, Change]]:
-        """Yield the proposal and the change of each keyframe. The change is computed while the heads run."""
+        """Yield the proposal and the change of each keyframe. DINOv2 skips those that equal the previous one."""
         scene = context.scene
         chunk = scene.whole
         size = scene.motion.size
         device = context.networks.device
         count = batch_size(device, (self.proposals.num_patches, _PATCH_AREA_PX))
-        heads = chain.from_iterable(
-            on_device(partial(self._run_heads, chunk, context.networks), batches(indices, count), device)
-        )
+        runs = Counter(indices[place] for place in unchanged_since(map(found.camera.image, indices)))
+        distinct = on_device(partial(self._run_heads, chunk, context.networks), batches(runs, count), device)
+        heads = chain.from_iterable(map(repeat, chain.from_iterable(distinct), runs.values()))
         changed = changes(found.camera, indices, chunk.frame_rate)
         for frame, (features, probability), change in zip(indices, heads, changed, strict=True):
             is_known = resize_nearest(found.masks.group(frame).numpy() > 0.5, size)

@@ -5,12 +5,13 @@ import numpy as np
 import pytest
 
 from model.masks.regions import regions_in
-from model.video.pacing import EVERY_FRAME, Pacer, Pacing
+from model.video.pacing import EVERY_FRAME, Pacer, Pacing, unchanged_since
 from model.video.propagation import Analysed, extrapolated, in_all_frames
 
 RATE = 25
 SIZE = (128, 320)
 GROUND = cv2.blur(np.random.default_rng(0).integers(60, 160, (*SIZE, 3), np.uint8), (5, 5))
+GROUND[100:] //= 4  # a scene without contrast counts as hazy
 COLOURS = {1: (230, 40, 40), 2: (30, 40, 230)}
 
 
@@ -30,7 +31,7 @@ def analysed(scenes, pacing=None, camera_px=0.0, rate=RATE):
     frames = []
     for time, (image, ids) in enumerate(scenes):
         if pacer.is_due(image, 1 / rate):
-            pacer.observe(image, ids > 0, camera_px)
+            pacer.observe(ids > 0, camera_px)
             frames.append(time)
     return frames
 
@@ -69,9 +70,20 @@ def test_every_frame_is_analysed(options):
     assert analysed(walk(1), **options) == list(range(20))
 
 
+def test_a_dark_scene_is_not_quiet_while_a_faint_object_moves():
+    dark = [((scene(0, (20 + time, 60, 10))[0] // 16), ids) for time, (_, ids) in enumerate(walk(1))]
+    assert set(np.diff(analysed(dark)[1:])) == {5}
+
+
 def test_a_frame_of_another_size_is_analysed():
     image, ids = scene(0)
     assert analysed([(image, ids)] * 4 + [(image[:64], ids[:64])] * 4) == [0, 1, 4, 5]
+
+
+def test_a_run_of_equal_images_ends_when_an_object_moves():
+    columns = [None, None, 50, 50, 50, 53, None]
+    images = [scene(time, column and (column, 60, 10))[0] for time, column in enumerate(columns)]
+    assert list(unchanged_since(images)) == [0, 0, 2, 2, 2, 5, 6]
 
 
 def filled(scenes, frames):
