@@ -83,7 +83,7 @@ class Analysed:
         """Each object with its margin."""
         grown = {}
         for number, region in self.objects.items():
-            padded = cv2.copyMakeBorder(region.mask.view(np.uint8), *[_MARGIN_PX] * 4, cv2.BORDER_CONSTANT)
+            padded = np.pad(region.mask.view(np.uint8), _MARGIN_PX)
             whole = Region(region.left - _MARGIN_PX, region.top - _MARGIN_PX, cv2.dilate(padded, _MARGIN).view(bool))
             grown[number] = whole.moved(np.zeros(2), self.probability.shape)
         return grown
