@@ -2,7 +2,7 @@
 
 Masks consist of long runs, so they need neither PNG's row filters nor more than run-length matching. Pillow cannot
 turn the filters off, and zlib-ng finds runs several times as fast as zlib. So the two files of a 1080p frame take 2 ms
-here and 15 ms with Pillow, which would slow the real-time model, at 23 to 76 ms per frame, by far more than a tenth.
+here and 15 ms with Pillow, which would slow the real-time model by far more than a tenth.
 """
 
 from __future__ import annotations
