@@ -28,7 +28,7 @@ _MIN_AREA_PX = 12  # the outline of a smaller region flickers too much to tell i
 _MAX_SHAKE_PX = 0.3
 _MAX_SPARSE_FRAMES = 2  # the longest interval in footage that has fewer frames in ``Pacing.max_seconds``
 _MIN_REACH_PX = 16  # a change so near an object, or within half its length, is its own or its shadow's
-_SURROUNDINGS = np.ones((5, 5), np.uint8)
+_NEIGHBOURHOOD = np.ones((5, 5), np.uint8)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -109,7 +109,7 @@ class Pacer:
             self._interval = 0.0
         else:
             fading = math.exp(-self.seconds / _PEAK_SECONDS)
-            self._peaks = np.maximum(fading * self._peaks, cv2.dilate(self._change, _SURROUNDINGS))
+            self._peaks = np.maximum(fading * self._peaks, cv2.dilate(self._change, _NEIGHBOURHOOD))
             self._interval = 0.0 if camera_px > _MAX_SHAKE_PX else self._next_interval(regions)
         self._sudden = _SUDDEN_LEVELS + 2 * self._peaks
         for each in regions:
@@ -123,7 +123,7 @@ class Pacer:
 
     def _next_interval(self, regions: Sequence[Region]) -> float:
         """Return 0 if a region is new or has outrun its last place; only the next frame can tell which."""
-        around = cv2.dilate(self._mask.view(np.uint8), _SURROUNDINGS)
+        around = cv2.dilate(self._mask.view(np.uint8), _NEIGHBOURHOOD)
         if not all(around[each.box].any() for each in regions):
             return 0.0
         travels = [1 - self._mask[each.box][each.mask].mean() for each in regions]

@@ -79,7 +79,7 @@ class Analysed:
         return cls(image.copy(), probability * is_object, objects, plate, velocities)
 
     @cached_property
-    def surroundings(self) -> dict[int, Region]:
+    def dilated_objects(self) -> dict[int, Region]:
         """Each object with its margin."""
         grown = {}
         for number, region in self.objects.items():
@@ -123,7 +123,7 @@ class _Source(NamedTuple):
         objects = {}
         for number, region in frame.objects.items():
             offset = self.offset_px(number)
-            if (target := frame.surroundings[number].moved(offset, size)).mask.size:
+            if (target := frame.dilated_objects[number].moved(offset, size)).mask.size:
                 origin = target.moved(-offset, size).box
                 is_own = (target.mask & (frame.probability[origin] >= probability[target.box])).view(np.uint8)
                 cv2.copyTo(frame.image[origin], is_own, image[target.box])
@@ -218,4 +218,5 @@ def _filled(analysed: Iterable[tuple[int, Soft, Ids]], image_at: Callable[[int],
             assert before
             yield interpolated(before, after, image_at(skipped), float(skipped - start), float(frame - start))
         yield Propagated(probability, ids)
-        before, start = after, frame
+        before = after
+        start = frame
