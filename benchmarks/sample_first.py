@@ -20,6 +20,7 @@ from pathlib import Path
 import av
 
 from benchmarks.footage import require
+from benchmarks.scoreboard.clips import video_rate
 from benchmarks.scoreboard.scores import score_detections, score_tracks
 from pipelines.commands.long_footage import long_run_notice
 from tasks.base.settings import Settings
@@ -56,7 +57,7 @@ def run(command: str, folder: Path) -> None:
 def report(result: Path, num_annotated: int) -> None:
     found = list(islice(read_clip_ids(result), num_annotated))
     annotations = (_SOURCE / "gt.txt").read_text()
-    scores = score_detections(annotations, found) | score_tracks(annotations, found)
+    scores = score_detections(annotations, found) | score_tracks(annotations, found, video_rate(result / "overlay.mp4"))
     print(", ".join(f"{name} {100 * value:.1f}" for name, (value,) in scores.items()), flush=True)
 
 

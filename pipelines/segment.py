@@ -47,6 +47,7 @@ def segment_footage(
     frame_rate: Annotated[float, Field(ge=0.01, le=1000)] | None = None,
     only: list[str] | None = None,
     subject: bool = False,
+    tables_only: bool = False,
 ) -> dict[str, Any]:
     """Segment videos, folders of frames, globs and images.
 
@@ -56,7 +57,8 @@ def segment_footage(
         out: Path or URI of the output folder.
         quick: Faster, with coarser masks.
         adapt_steps: Fine-tune the model on each clip for this many steps first, without labels (GWM, Table 4: 20).
-        formats: Further output formats; PNG masks are always written.
+        formats: Output formats besides the PNG masks.
+        tables_only: Leave out ``masks/`` and the overlay, which is faster.
         estimator: Optical flow estimator; ``auto`` is DIS. With None, the foreground is chosen by appearance.
         weights: Path or URI of the estimator's weights.
         crf: Dense CRF preset that refines a trained model's masks. The default pipeline always refines its masks.
@@ -83,7 +85,9 @@ def segment_footage(
     spec = choose_predictor(folder, reference, adapt_steps=adapt_steps, crf=crf, max_pixels=max_pixels, **flags)
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds, only=tuple(only or ()))
     decode = DecodeOptions(assumed_frame_rate=frame_rate)
-    options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
+    options = SegmentOptions(
+        decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()), tables_only=tables_only
+    )
     result = segment_clips(inputs, _with_estimator(replace(spec, limits=limits), estimator, weights), out, options)
     publish_clips(result)
     return result

@@ -121,7 +121,7 @@ def test_a_target_is_found_by_any_id_whose_box_fits() -> None:
 
 def test_a_track_that_changes_its_id_halfway_has_half_the_association() -> None:
     found = [np.pad(np.full((2, 3), number, np.uint8), 1) for number in (7, 7, 9, 9)]
-    scores = score_tracks("".join(f"{frame},1,2,2,3,2,1\n" for frame in (1, 2, 3, 4)), found)
+    scores = score_tracks("".join(f"{frame},1,2,2,3,2,1\n" for frame in (1, 2, 3, 4)), found, 1.0)
     assert scores == {"HOTA": [pytest.approx(0.5**0.5)], "DetA": [1.0], "AssA": [0.5], "IDF1": [0.5]}
 
 

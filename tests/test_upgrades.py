@@ -16,6 +16,7 @@ import pytest
 from PIL import Image
 
 import gwm
+from model.video.pacing import Pacer
 from pipelines.runtime.environment import EXPERIMENTS
 from tasks.base.errors import ConfigError, NewerReleaseError
 from tasks.base.release import RELEASE, VERSION
@@ -216,8 +217,9 @@ def test_a_things_model_predicts_as_it_did_and_segments(then: Path, settings: Se
 
 
 @pytest.mark.parametrize("release", [FOURTH, FIFTH, "0.6.0"], indirect=True)
-def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: Settings) -> None:
-    """From 0.6.0 on, it is a detector."""
+def test_a_realtime_model_predicts_and_segments_as_it_did(then: Path, settings: Settings, monkeypatch) -> None:
+    """From 0.6.0 on, it is a detector. Those releases analysed every frame."""
+    monkeypatch.setattr(Pacer, "_next_interval", lambda *_: 0.0)
     recorded = np.load("student_answers.npz")
     mlflow.set_tracking_uri(settings.tracking_uri)
     found = mlflow.pyfunc.load_model("models:/cameras/1").predict(recorded["images"])

@@ -157,6 +157,12 @@ class Clip:
         return files[:: ALTERATIONS[self.set].frame_step] if self.set in ALTERATIONS else files
 
 
+def video_rate(video: Path) -> float:
+    """Return the frames per second of a video."""
+    with av.open(str(video)) as container:
+        return float(container.streams.video[0].average_rate or 0)
+
+
 @cache
 def _fly_over(video: Path, seed: int) -> tempfile.TemporaryDirectory[str]:
     """Film a recording with a camera that pans, turns and zooms, into a folder that lasts as long as this process."""

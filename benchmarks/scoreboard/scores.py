@@ -12,11 +12,13 @@ from numpy.typing import NDArray
 from scipy.optimize import linear_sum_assignment
 from trackeval.metrics import HOTA, Identity
 
-from benchmarks.scoreboard.clips import SETS_WITH_BOXES, SETS_WITH_TRACKS, SETS_WITHOUT_OBJECTS, Clip
+from benchmarks.scoreboard.clips import SETS_WITH_BOXES, SETS_WITH_TRACKS, SETS_WITHOUT_OBJECTS, Clip, video_rate
 from model.metrics.tracking import renumbered
 from model.metrics.video import boundary_accuracy, counted_scores
+from model.video.tracking.steady_boxes import steady_boxes
 from tasks.evaluation.davis17 import score_objects
 from tasks.evaluation.mot import frame_overlaps, parse_boxes
+from tasks.segmentation.objects import object_boxes
 
 LabelMaps = Sequence[NDArray[np.integer]]
 Mask = NDArray[np.bool_]
@@ -33,7 +35,7 @@ def score(clip: Clip, found: LabelMaps) -> Scores:
     if clip.set in SETS_WITHOUT_OBJECTS:
         return {FALSE_ALARMS: [float(np.mean([ids.any() for ids in found]))]}
     if clip.set in SETS_WITH_TRACKS:
-        return score_tracks(clip.annotation_files()[0].read_text(), found)
+        return score_tracks(clip.annotation_files()[0].read_text(), found, video_rate(clip.files()[0]))
     if clip.set in SETS_WITH_BOXES:
         return score_detections(clip.annotation_files()[0].read_text(), found)
     if clip.set == "moving-targets":
@@ -92,7 +94,7 @@ def _mean_iou(first: Mask, second: Mask) -> float:
 
 def score_target(annotations: str, found: LabelMaps) -> Scores:
     """Return the fraction of the frames in which a box has an IoU of 0.5 with that of the one annotated object."""
-    frames = frame_overlaps(parse_boxes(annotations, "gt.txt"), found)
+    frames = frame_overlaps(parse_boxes(annotations, "gt.txt"), map(object_boxes, found))
     return {"frames with the target": [float(np.mean([(iou >= 0.5).any() for _, _, iou in frames if len(iou)]))]}
 
 
@@ -103,7 +105,8 @@ def score_detections(annotations: str, found: LabelMaps) -> Scores:
     """
     truth = parse_boxes(annotations, "gt.txt")
     matched = predicted = 0
-    for frame, (_, _, iou) in enumerate(frame_overlaps(replace(truth, is_scored=truth.frames >= 0), found)):
+    boxes = map(object_boxes, found)
+    for frame, (_, _, iou) in enumerate(frame_overlaps(replace(truth, is_scored=truth.frames >= 0), boxes)):
         rows, columns = linear_sum_assignment(-iou)
         is_scored = truth.is_scored[truth.frames == frame][rows[iou[rows, columns] >= _MIN_DETECTION_IOU]]
         matched += np.count_nonzero(is_scored)
@@ -116,9 +119,10 @@ def score_detections(annotations: str, found: LabelMaps) -> Scores:
     }
 
 
-def score_tracks(annotations: str, found: LabelMaps) -> Scores:
-    """Return TrackEval's scores of the objects' boxes, given the text of ``gt.txt``."""
-    frames, annotated, predicted = renumbered(list(frame_overlaps(parse_boxes(annotations, "gt.txt"), found)))
+def score_tracks(annotations: str, found: LabelMaps, frame_rate: float) -> Scores:
+    """Return TrackEval's scores of the boxes of ``mot.txt``, given the text of ``gt.txt``."""
+    boxes = steady_boxes(map(object_boxes, found), [frame / frame_rate for frame in range(len(found))])
+    frames, annotated, predicted = renumbered(list(frame_overlaps(parse_boxes(annotations, "gt.txt"), boxes)))
     sequence = dict(zip(("gt_ids", "tracker_ids", "similarity_scores"), zip(*frames, strict=True), strict=True))
     sequence |= {"num_gt_ids": len(annotated), "num_gt_dets": annotated.sum()}
     sequence |= {"num_tracker_ids": len(predicted), "num_tracker_dets": predicted.sum()}

@@ -39,10 +39,12 @@ def segment(
             "--format",
             help="Also write coco or ytvis (JSON), yolo (polygons), mot (MOTChallenge tracker results, not ground "
             "truth), csv (a row per object and frame), cutout "
-            "(video with alpha), green (green-screen video) or rgba (PNG frames with alpha); repeatable. PNG masks are "
-            "always written.",
+            "(video with alpha), green (green-screen video) or rgba (PNG frames with alpha); repeatable.",
         ),
     ] = None,
+    tables_only: Annotated[
+        bool, typer.Option("--tables-only", help="With --format: leave out masks/ and the overlay, which is faster.")
+    ] = False,
     objects: Annotated[
         list[int] | None,
         typer.Option("--object", min=1, help="Show only this object id in cutout, green and rgba; repeatable."),
@@ -101,7 +103,9 @@ def segment(
     limits = ObjectOptions(min_size=min_size, min_seconds=min_seconds, only=tuple(split(only) or ()))
     spec = replace(spec, limits=limits, max_pixels=max_pixels)
     decode = DecodeOptions(assumed_frame_rate=frame_rate)
-    options = SegmentOptions(decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()))
+    options = SegmentOptions(
+        decode=decode, formats=tuple(formats or ()), chosen=tuple(objects or ()), tables_only=tables_only
+    )
     if plan:
         from pipelines.commands.cost import plan_masks
 

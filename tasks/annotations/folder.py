@@ -119,7 +119,7 @@ class _Reader:
                 raise
             self._found.problems.append(printable(f"{uri}: {_cause(error)}"))
             return
-        if RESULT_FILE in map(base_name, listing.others) and "masks" in map(base_name, listing.folders):
+        if RESULT_FILE in map(base_name, listing.others) and {"masks", "objects"} & {*map(base_name, listing.folders)}:
             self._results.append(uri)  # its exports are model-labelled
             return
         self._found.videos += listing.videos

@@ -1,4 +1,4 @@
-"""MOTChallenge: HOTA, DetA, AssA, IDF1 and MOTA of the objects' bounding boxes, equal to TrackEval's for ``mot.txt``.
+"""MOTChallenge: HOTA, DetA, AssA, IDF1 and MOTA of the tracks' boxes, equal to TrackEval's for ``mot.txt``.
 
 Rows of ``gt.txt`` are ``frame, id, left, top, width, height, mark``; frames and pixels count from 1, and rows with mark
 0 are not scored. MOT16, MOT17 and MOT20 add a class and a visibility: only pedestrians are scored, and predictions that
@@ -21,9 +21,8 @@ from pathlib import Path
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
-from model.masks.ids import object_extents
-from model.masks.shapes import Ids
 from model.metrics.tracking import FrameOverlaps, TrackingCounts, box_iou, count_tracking, match_boxes
+from model.video.tracking.steady_boxes import PixelBoxes, steady_boxes
 from tasks.annotations.mot import CLASS_NAMES_FILE, COLUMNS, classes_in, parse_table
 from tasks.base.errors import DatasetError
 from tasks.base.text import decode_text, plural
@@ -41,7 +40,7 @@ from tasks.evaluation.benchmarks.types import ObjectSummary
 from tasks.footage.files import base_name, list_folder
 from tasks.footage.frames import probe
 from tasks.footage.search import FootageItem
-from tasks.segmentation.objects import read_clip_ids
+from tasks.segmentation.objects import object_boxes, read_clip_ids, read_measures
 from tasks.storage.location import Location, location
 
 _LAYOUT = "<sequence>/gt/gt.txt with <sequence>/img1/*.jpg, or <sequence>/gt.txt with one video"
@@ -85,7 +84,10 @@ class MotChallenge:
 
     def compare(self, name: str, result: Path) -> TrackingCounts:
         """Match the tracks that ``segment`` found in a sequence with the annotated ones."""
-        return count_tracking(list(frame_overlaps(self._annotations[name], read_clip_ids(result))))
+        measures = read_measures(result)
+        assert measures, "segment has just written them"
+        boxes = steady_boxes(map(object_boxes, read_clip_ids(result)), measures[0])
+        return count_tracking(list(frame_overlaps(self._annotations[name], boxes)))
 
     def summarise(self, compared: Mapping[str, TrackingCounts]) -> ObjectSummary:
         """Pool the boxes of all sequences, as in TrackEval's row ``COMBINED``."""
@@ -100,19 +102,18 @@ class MotChallenge:
         )
 
 
-def frame_overlaps(annotated: AnnotatedBoxes, label_maps: Iterable[Ids]) -> Iterator[FrameOverlaps]:
+def frame_overlaps(annotated: AnnotatedBoxes, predicted: Iterable[PixelBoxes]) -> Iterator[FrameOverlaps]:
     """Yield the scored boxes of each frame, without the predictions that match a distractor."""
-    for frame, label_map in enumerate(label_maps):
+    for frame, found in enumerate(predicted):
         rows = np.flatnonzero(annotated.frames == frame)
         if annotated.is_sparse and not len(rows):
             continue
-        extents = object_extents(label_map)
-        boxes = [(e.left + 1, e.top + 1, e.right - e.left, e.bottom - e.top) for e in extents.values()]
+        boxes = [(left + 1, top + 1, width, height) for left, top, width, height in found.values()]
         iou = box_iou(annotated.boxes[rows], np.array(boxes, float).reshape(-1, 4))
         matched_rows, matched_columns = match_boxes(iou)
         kept = np.delete(np.arange(len(boxes)), matched_columns[annotated.is_distractor[rows[matched_rows]]])
         scored = annotated.is_scored[rows]
-        yield FrameOverlaps(annotated.ids[rows[scored]], np.array(list(extents), int)[kept], iou[scored][:, kept])
+        yield FrameOverlaps(annotated.ids[rows[scored]], np.array(list(found), int)[kept], iou[scored][:, kept])
 
 
 def parse_boxes(text: str, file: str, *, is_mot20: bool = False, has_own_classes: bool = False) -> AnnotatedBoxes:

@@ -60,11 +60,11 @@ DAVIS_ANNOTATIONS = "Annotations"
 DAVIS_RESOLUTION = "480p"
 
 _RESULT_RECORD = "result.json"
-_RESULT_MASKS = "masks"
+_RESULT_MASKS = ("masks", "objects")
 _RESULTS_PAGE = "index.html"
-"""The file and folder that every release writes into a clip's result, and the overview page next to the results."""
+"""The file and one of the folders mark a clip's result in every release. The page lies next to the results."""
 
-_RESULT_FRAMES = (_RESULT_MASKS, "objects", "found", "rgba")  # subfolders of a result with one image per frame
+_RESULT_FRAMES = (*_RESULT_MASKS, "found", "rgba")  # subfolders of a result with one image per frame
 
 _STREAM_ADVICE = (
     "which only `gwm watch` reads. For other commands, record it to a file first. With the stream's address in the "
@@ -241,7 +241,9 @@ class Search:
         folder = folder.rpartition("/")[0] if base_name(folder) in _RESULT_FRAMES else folder
         if folder not in self._seen_folders:
             filesystem, path = fsspec_view(folder)
-            own = filesystem.isdir(f"{path}/{_RESULT_MASKS}") and filesystem.exists(f"{path}/{_RESULT_RECORD}")
+            own = filesystem.exists(f"{path}/{_RESULT_RECORD}") and any(
+                filesystem.isdir(f"{path}/{name}") for name in _RESULT_MASKS
+            )
             self._seen_folders[folder] = own
             if own:
                 self.skipped[folder] = OWN_RESULTS
@@ -260,8 +262,8 @@ class Search:
             return False
         parents |= {real}
         listing = list_folder(uri, self._within)
-        by_name = {name: each for each in listing.folders if (name := base_name(each)) in (_RESULT_MASKS, DAVIS_FRAMES)}
-        if _RESULT_MASKS in by_name and _RESULT_RECORD in map(base_name, listing.others):
+        by_name = {base_name(each): each for each in listing.folders}
+        if by_name.keys() & _RESULT_MASKS and _RESULT_RECORD in map(base_name, listing.others):
             self.skipped[uri] = OWN_RESULTS
             return False
         if len(parents) > 1 and not EXPORT_RECORDS.isdisjoint(map(base_name, listing.others)):

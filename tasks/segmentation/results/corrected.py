@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -139,7 +139,7 @@ def _draw(
             mask=mask,
             ids=ids,
             extents=extents,
-            overlay=objects_overlay(frame.image, ids, numbered=numbered, extents=extents, kinds=kinds),
+            overlay=cache(partial(objects_overlay, frame.image, ids, numbered=numbered, extents=extents, kinds=kinds)),
             segments=partial(torch.stack, [1 - small, small]),
             grouping=pieces.get(frame.index, pieces[0]),
             first=frame.index in pieces,

@@ -179,7 +179,8 @@ def read_summary(result: Location) -> tuple[str, ClipSummary] | None:
     if not (result / RESULT_FILE).exists() or (found := _read(result)) is None:
         return None
     _, summary = found
-    is_complete = all(len((result / name).list()) == summary.num_frames for name in (MASK_FOLDER, OBJECT_FOLDER))
+    folders = (OBJECT_FOLDER,) if summary.tables_only else (MASK_FOLDER, OBJECT_FOLDER)
+    is_complete = all(len((result / name).list()) == summary.num_frames for name in folders)
     return found if is_complete else None
 
 

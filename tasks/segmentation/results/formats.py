@@ -38,6 +38,7 @@ from model.masks.shapes import Ids, Image
 from model.matting import VideoMatting, over_colour
 from model.threads import prefetched
 from model.video.predictor import FramePrediction
+from model.video.tracking.steady_boxes import PixelBoxes, steady_boxes
 from tasks.base.errors import FootageError, InputError
 from tasks.footage.files import base_name
 from tasks.footage.frames import DecodeOptions, Frame, iterate_frames
@@ -93,11 +94,16 @@ class SourceAlpha:
         raise FootageError("changed", f"{self._item.uri} has fewer frames than when it was first read")
 
 
-def require_formats(formats: Sequence[str], chosen: Sequence[int]) -> None:
-    """Raise InputError for an unknown format, and for chosen objects that no format shows."""
+def require_formats(formats: Sequence[str], chosen: Sequence[int], *, tables_only: bool = False) -> None:
+    """Raise InputError for an unknown format, for chosen objects that no format shows, and for a missing table."""
     unknown = [name for name in formats if name not in MASK_FORMATS]
     if unknown:
         raise InputError(f"format {', '.join(unknown)}: expected {', '.join(MASK_FORMATS)}")
+    if tables_only and not (formats and set(formats).isdisjoint(("png", *IMAGE_FORMATS))):
+        raise InputError(
+            f"only tables are wanted, with the formats {', '.join(formats) or 'none'}: "
+            "expected one or more of csv, mot, coco, ytvis and yolo, and no other"
+        )
     if chosen and not set(formats) & set(IMAGE_FORMATS):
         names = ", ".join(map(str, chosen))
         raise InputError(f"object {names} is chosen, but no format shows it: add cutout, green or rgba")
@@ -191,6 +197,7 @@ class FormatWriter:
         documents = [name for name in ("coco", "ytvis") if name in self._formats]
         encoded = _JsonWriter(self._item, classes := class_numbers(each.kind for each in summary.objects))
         has_kinds = any(each.kind for each in summary.objects)
+        visible = list[PixelBoxes]()
         if yolo := "yolo" in self._formats and self._folder / "yolo":
             (yolo / self._item.clip).mkdir(parents=True, exist_ok=True)
             (yolo / "data.yaml").write_text(yolo_names(classes), encoding="utf-8")
@@ -207,7 +214,7 @@ class FormatWriter:
                 regions = regions_in(ids)
                 seconds = clock(frame) if clock else frame.time_seconds
                 if "mot" in files:
-                    files["mot"].writelines(_mot_line(frame.index, objects[n], each) for n, each in regions.items())
+                    visible.append({number: each.xywh for number, each in regions.items()})
                 if "csv" in files:
                     rows = (_csv_row(frame.index, seconds, objects[n], each, has_kinds) for n, each in regions.items())
                     csv.writer(files["csv"]).writerows(rows)
@@ -218,6 +225,8 @@ class FormatWriter:
                 if documents:
                     encoded.add(frame, regions, ids.shape)
                 on_frame(frame.index + 1)
+            for index, boxes in enumerate(steady_boxes(visible, [frame.time_seconds for frame in self._frames])):
+                files["mot"].writelines(_mot_line(index, objects[number], box) for number, box in boxes.items())
         for name in documents:
             encoded.write(self._folder, name, objects)
         return replace(summary, formats={**summary.formats, **self._formats})
@@ -243,7 +252,7 @@ def _write_png(path: Path, rgba: Image) -> None:
     path.write_bytes(encoded.tobytes())
 
 
-def _mot_line(frame: int, found: FoundObject, region: Region) -> str:
+def _mot_line(frame: int, found: FoundObject, box: tuple[int, int, int, int]) -> str:
     """Return ``frame,id,left,top,width,height,confidence,-1,-1,-1``, where frames and pixels count from 1.
 
     The last three columns are world coordinates, which 2D tracking leaves at -1. An unknown confidence is 1.
@@ -251,7 +260,7 @@ def _mot_line(frame: int, found: FoundObject, region: Region) -> str:
     This is the layout of a tracker's result, also after ``gwm review``. It cannot serve as ground truth: in a
     ``gt.txt``, TrackEval reads column 7 as a flag, which drops rows below 1, and column 8 as a class, which -1 is not.
     """
-    left, top, width, height = region.xywh
+    left, top, width, height = box
     score = 1 if found.confidence is None else round(found.confidence, 4)
     return f"{frame + 1},{found.id},{left + 1},{top + 1},{width},{height},{score},-1,-1,-1\n"
 

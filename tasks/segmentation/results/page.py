@@ -42,17 +42,17 @@ class ObjectCards:
         self._times: dict[int, tuple[float, float]] = {}
         self._pictures: dict[int, tuple[int, Image]] = {}
 
-    def offer(self, seconds: float, extents: Mapping[int, Extent], picture: Image) -> None:
-        """Update with the objects of one frame. ``picture`` is the overlay."""
+    def offer(self, seconds: float, extents: Mapping[int, Extent], overlay: Callable[[], Image]) -> None:
+        """Update with the objects of one frame."""
         for number, extent in extents.items():
             begin, _ = self._times.get(number, (seconds, seconds))
             self._times[number] = (begin, seconds)
             replaced = number
             if number not in self._pictures and len(self._pictures) == _MAX_CARDS:
                 replaced = min(self._pictures, key=lambda other: self._pictures[other][0])
-            if extent.area > _MIN_GROWTH * self._pictures.get(replaced, (0, picture))[0]:
+            if extent.area > _MIN_GROWTH * self._pictures.get(replaced, (0,))[0]:
                 self._pictures.pop(replaced, None)
-                self._pictures[number] = (extent.area, _cut_out(picture, extent))
+                self._pictures[number] = (extent.area, _cut_out(overlay(), extent))
 
     def cards(self, objects: Sequence[FoundObject]) -> tuple[ObjectCard, ...]:
         """Return a card for each object that has a thumbnail."""
@@ -90,12 +90,12 @@ class PageRows:
         self._rows: dict[int, Callable[[], PageRow]] = {}
         self._stride = 1
 
-    def offer(self, frame: Frame, seconds: float, segments: Callable[[], Tensor], overlay: Image) -> None:
+    def offer(self, frame: Frame, seconds: float, segments: Callable[[], Tensor], overlay: Callable[[], Image]) -> None:
         """Keep the frame if its index is a multiple of the stride, which doubles when there are too many rows."""
         if frame.index % self._stride:
             return
-        image, overlay = (resized(each, height=_ROW_HEIGHT) for each in (frame.image, overlay))
-        self._rows[frame.index] = partial(_draw_row, frame.index, seconds, image, segments().numpy(), overlay)
+        image, drawn = (resized(each, height=_ROW_HEIGHT) for each in (frame.image, overlay()))
+        self._rows[frame.index] = partial(_draw_row, frame.index, seconds, image, segments().numpy(), drawn)
         if len(self._rows) >= 2 * _MIN_ROWS:
             self._stride *= 2
             self._rows = {index: row for index, row in self._rows.items() if index % self._stride == 0}

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -81,6 +81,7 @@ class DrawnFrame:
     """A frame with its masks and its overlay.
 
     Attributes:
+        overlay: Returns it, and draws it if that has not been done.
         segments: Returns their probabilities, [k, h, w]; ``grouping`` selects the foreground among them.
         first: Whether it is the first frame of a chunk.
         confidence, kinds: Those of each object of the chunk.
@@ -90,7 +91,7 @@ class DrawnFrame:
     mask: Mask
     ids: Ids
     extents: Mapping[int, Extent]
-    overlay: Image
+    overlay: Callable[[], Image]
     segments: Callable[[], Tensor]
     grouping: Grouping
     first: bool
@@ -117,6 +118,7 @@ class ClipSummary:
         assumed_frame_rate: The rate by which the frames were timed, if the user stated it or the footage has none.
         notices: What the user should know about the frame rate and the audio of the output videos.
         removals: What the track filter removed, if that was too little for a warning; used only for the page.
+        tables_only: Whether ``masks/`` and the overlay were left out.
     """
 
     name: str
@@ -140,6 +142,7 @@ class ClipSummary:
     assumed_frame_rate: float | None = None
     notices: tuple[str, ...] = ()
     removals: tuple[str, ...] = ()
+    tables_only: bool = False
 
     @property
     def foreground(self) -> tuple[int, ...]:
@@ -211,18 +214,23 @@ class ClipSummary:
         )
 
 
-def draw_frames(frames: Iterable[tuple[Frame, FramePrediction]]) -> Iterator[DrawnFrame]:
-    """Add the overlay to every predicted frame."""
+def draw_frames(frames: Iterable[tuple[Frame, FramePrediction]], *, tables_only: bool = False) -> Iterator[DrawnFrame]:
+    """Add the overlay to every predicted frame. With ``tables_only``, it is drawn only if the page asks for it."""
     chunk = None
     for frame, found in frames:
         extents = object_extents(found.ids)
         numbered = max(found.confidence, default=1) > 1
+        overlay = cache(
+            partial(objects_overlay, frame.image, found.ids, numbered=numbered, extents=extents, kinds=found.kinds)
+        )
+        if not tables_only:
+            overlay()
         yield DrawnFrame(
             frame=frame,
             mask=found.mask,
             ids=found.ids,
             extents=extents,
-            overlay=objects_overlay(frame.image, found.ids, numbered=numbered, extents=extents, kinds=found.kinds),
+            overlay=overlay,
             segments=partial(found.chunk.segments.__getitem__, found.place),
             grouping=found.chunk.grouping,
             first=found.chunk is not chunk,
@@ -240,34 +248,36 @@ def write_clip(
     *,
     provenance: MaskProvenance | None = None,
     on_frame: Callable[[int], None] = lambda done: None,
+    tables_only: bool = False,
 ) -> ClipSummary:
-    """Write overlay, masks and object label maps into the existing ``folder``.
+    """Write overlay, masks and label maps into the existing ``folder``; with ``tables_only``, only the label maps.
 
     ``provenance`` is embedded in every PNG file. ``on_frame`` is called with the number of frames written so far.
     """
     clock = capture_clock(item, decode.limits())
     tally = _ClipTally(item, clock or playback_clock)
-    masks = MaskFolder(folder / MASK_FOLDER)
+    masks = None if tables_only else MaskFolder(folder / MASK_FOLDER)
     label_maps = MaskFolder(folder / OBJECT_FOLDER, OBJECT_PALETTE)
     with ExitStack() as stack:
         header = None if item.kind == "image" else probe(item, decode.limits())
         video = None
-        if header:
+        if header and masks:
             video = stack.enter_context(open_video(folder / "overlay.mp4", item, decode, header=header, fast=True))
         measures = stack.enter_context(closing(FrameMeasures(folder)))
         for done, each in enumerate(stack.enter_context(prefetched(frames, FRAMES_AHEAD)), 1):
             frame = each.frame
             text = provenance.of_frame(frame.index) if provenance else None
-            masks.write(frame.index, each.mask * np.uint8(255), text)
             label_maps.write(frame.index, narrowed(each.ids), text)
             measures.add(frame.time_seconds, each.ids)
-            if video is None:
-                (folder / "overlay.png").write_bytes(png_bytes(each.overlay))
-            else:
-                video.write(each.overlay, frame.time_seconds)
+            if masks:
+                masks.write(frame.index, each.mask * np.uint8(255), text)
+            if video:
+                video.write(each.overlay(), frame.time_seconds)
+            elif masks:
+                (folder / "overlay.png").write_bytes(png_bytes(each.overlay()))
             tally.add(each)
             on_frame(done)
-    summary = tally.summary(video.audio_notices if video else ())
+    summary = replace(tally.summary(video.audio_notices if video else ()), tables_only=tables_only)
     if header and header.is_rate_assumed and clock is None:
         return _with_assumed_rate(summary, header.frame_rate, decode)
     return summary

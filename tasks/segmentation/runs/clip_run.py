@@ -205,6 +205,8 @@ class SegmentOptions:
     """Formats to write besides PNG, from ``MASK_FORMATS``."""
     chosen: tuple[int, ...] = ()
     """Ids of the objects that cut-outs show; all if empty."""
+    tables_only: bool = False
+    """Whether to leave out ``masks/`` and the overlay. The label maps stay, because the tables are made from them."""
 
 
 @dataclass(frozen=True)
@@ -267,6 +269,7 @@ class ClipRun:
         key = f"{request_key(origin, asked)}-{self.loaded.digest}"
         found = find_reusable(result, key, asked)
         found = found if found and is_timed_by(found.summary, item, options.decode.limits()) else None
+        found = None if found and found.summary.tables_only and not options.tables_only else found
         finished = self._reuse(item, progress, found) if found else self._segment(item, progress, origin, key)
         if not (found and footage.is_stored):
             footage.store(result)
@@ -304,6 +307,7 @@ class ClipRun:
             origin = origin.model_copy(update={"adapted_steps": record.num_steps})
         self.on_progress(progress)
         clip = footage_clip(item, decode)
+        lean = self.options.tables_only
         findings = Findings()
         is_realtime = config.name == presets.REALTIME.name
         has_fitting = config.pipeline.reports_progress
@@ -326,9 +330,9 @@ class ClipRun:
                 else:
                     chunks = map(finished, self._chunks(predictor, clip, item.uri, counter, stack, overlap=is_realtime))
                 frames = stack.enter_context(closing(predict_clip(predictor, clip, chunks)))
-                seen = draw_frames(formats.collect(findings.collect(frames)))
+                seen = draw_frames(formats.collect(findings.collect(frames)), tables_only=lean)
                 on_frame = partial(counter.report, "writing")
-                summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame)
+                summary = write_clip(item, seen, folder, decode, provenance=origin, on_frame=on_frame, tables_only=lean)
             summary = formats.finish(summary, self._exporting(progress, summary))
             warning = findings.warning(config.track_filter) or empty_result_warning(summary, findings, self.loaded.spec)
             warning = UNCORRECTED if self.results.keep_corrections(item.clip, folder) else warning

@@ -96,7 +96,7 @@ def segment(
         StorageError: ``out`` is not writable, or holds other data under a clip's name.
     """
     options = options or SegmentOptions()
-    require_formats(options.formats, options.chosen)
+    require_formats(options.formats, options.chosen, tables_only=options.tables_only)
     found = find_clips(inputs, options.decode, splits=splits_albums)
     run = ClipRun(loaded, options, ResultFolder(location(out)), on_progress, settings)
     sources = (item.uri for item in found.items if item.uri.rpartition("/")[0] != run.results.place.uri)

@@ -18,6 +18,7 @@ def best_of(found):
     return found.logits[number], found.pointers[number]
 
 
+@pytest.mark.minutes(cpu=2)
 def test_a_click_its_correction_and_the_next_frames_are_those_of_transformers(sam2_weights):
     network = Sam2(load_state_dict(sam2_weights))
     memories = []

@@ -47,7 +47,10 @@ MINIMUM_J = {
     ("vans", "van and scenery"): 0.84,
 }
 
-COSTLY = ("long close-up", "static with a pan")
+CORE_MINUTES = {"long close-up": 2, "static with a pan": 2} | dict.fromkeys(
+    ("time lapse", "small object", "pause", "weak motion", "camouflage", "slow object", "turntable"), 1
+)
+"""Of the clips whose tests count as long."""
 
 NEEDED_FOR = {
     "SeedFromObjectness": ("default", "two stills"),
@@ -105,6 +108,10 @@ def fit_to_vans(network):
     network.embed.bias.data[-1] = logits.mean() - tokens.mean(0) @ weight
 
 
+def marks_of(clip):
+    return [pytest.mark.minutes(cpu=CORE_MINUTES[clip])] if clip in CORE_MINUTES else []
+
+
 def iou(first, second) -> float:
     return (first & second).sum() / (first | second).sum()
 
@@ -133,13 +140,13 @@ def require_minimum_j(model, clip, *, without=None):
 
 @pytest.mark.parametrize(
     ("model", "clip"),
-    [pytest.param(model, clip, marks=[pytest.mark.minutes(cpu=2)] * (clip in COSTLY)) for model, clip in MINIMUM_J],
+    [pytest.param(model, clip, marks=marks_of(clip)) for model, clip in MINIMUM_J],
 )
 def test_each_plan_reaches_its_minimum_j(model, clip):
     require_minimum_j(model, clip)
 
 
-@pytest.mark.parametrize("step", NEEDED_FOR)
+@pytest.mark.parametrize("step", [pytest.param(step, marks=marks_of(clip)) for step, (_, clip) in NEEDED_FOR.items()])
 def test_that_fails_without_any_one_step(step):
     with pytest.raises(AssertionError, match=r"^(J is too low|the samples were not enough)"):
         require_minimum_j(*NEEDED_FOR[step], without=step)

@@ -14,6 +14,7 @@ from PIL import Image
 from tasks.base.errors import ConfigError, DatasetError, FootageError
 from tasks.evaluation.mot import MotChallenge, parse_boxes
 from tasks.evaluation.objects import evaluate_objects
+from tasks.segmentation.objects import FrameMeasures
 from tasks.segmentation.runs.clip_run import SegmentOptions
 from tasks.segmentation.runs.segment import segment
 from tests.shared import SHARED, shared_or_skip
@@ -64,6 +65,7 @@ def write_crowd(root: Path, name: str, benchmark: str, seed: int, found: float) 
     classes = (1, 1, 1, 1, 1, 1, 2, 3, 6, 7, 8, 12)
     ids = rng.permutation(200)[:12] + 1
     (objects := root / "results" / name / "objects").mkdir(parents=True)
+    measures = FrameMeasures(objects.parent)
     for frame in range(1, NUM_FRAMES + 1):
         corners = (corners + rng.normal(0, 1, (12, 2))).clip(0, SIDE - 12)
         label_map = np.zeros((SIDE, SIDE), "u2")
@@ -75,9 +77,11 @@ def write_crowd(root: Path, name: str, benchmark: str, seed: int, found: float) 
             if rng.random() < found and frame != 12:
                 label_map[int(top) : int(top) + rng.integers(6, 14), int(left) : int(left) + 8] = ids[track]
         Image.fromarray(label_map).save(objects / f"{frame - 1:05d}.png")
+        measures.add(10.0 * frame, label_map)  # so far apart that the tracks have the boxes of the masks
         for number in np.unique(label_map[label_map > 0]):
             left, top, width, height = cv2.boundingRect((label_map == number).astype(np.uint8))
             lines.append(f"{frame},{number},{left + 1},{top + 1},{width},{height},1,-1,-1,-1\n")
+    measures.close()
     write_sequence(root / "train" / name, np.zeros((NUM_FRAMES, SIDE, SIDE, 3), np.uint8), rows)
     (root / "trackers/gwm/data").mkdir(parents=True, exist_ok=True)
     (root / f"trackers/gwm/data/{name}.txt").write_text("".join(lines))
@@ -209,8 +213,11 @@ def test_only_the_labelled_frames_and_all_classes_of_a_cvat_export_are_scored(tm
     label_map = np.zeros((SIDE, SIDE), np.uint16)
     label_map[4:16, 4:12], label_map[4:16, 24:32] = 1, 2
     (objects := tmp_path / "result/objects").mkdir(parents=True)
+    measures = FrameMeasures(objects.parent)
     for frame in range(9):
         Image.fromarray(label_map).save(objects / f"{frame:05d}.png")
+        measures.add(frame / 25, label_map)
+    measures.close()
     opened = MotChallenge(str(tmp_path), None)
     summary = opened.summarise({"road": opened.compare("road", objects.parent)})
     assert summary.averages == pytest.approx(dict.fromkeys(MEASURES, 1))

@@ -13,9 +13,11 @@ import pytest
 
 from model.video import presets
 from model.video.tracking.multi_object import MultiObjectTracking
+from tasks.base.errors import InputError
 from tasks.base.options import ObjectOptions
 from tasks.footage import frames as frames_module
 from tasks.footage import identity
+from tasks.footage.discovery import discover
 from tasks.prediction.spec import PredictorSpec
 from tasks.registry.digest import values_of
 from tasks.review.clip import ClipReview
@@ -39,10 +41,15 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(frames_module, "_video_frames", lambda *arguments: calls.append(1) or decode(*arguments))
     write_video(tmp_path / "fox.mp4", 6)
 
-    def count(*formats: str, spec: PredictorSpec = SHIPPED, out: str = "out", **model: str) -> int:
+    def count(*formats: str, spec: PredictorSpec = SHIPPED, out: str = "out", tables_only=False, **model: str) -> int:
         calls.clear()
         predictor = spec.load(model=replace(loaded(ColourMethod()), **model))
-        segment([str(tmp_path / "fox.mp4")], predictor, tmp_path / out, SegmentOptions(formats=formats))
+        segment(
+            [str(tmp_path / "fox.mp4")],
+            predictor,
+            tmp_path / out,
+            SegmentOptions(formats=formats, tables_only=tables_only),
+        )
         return len(calls)
 
     return count
@@ -110,3 +117,20 @@ def test_other_limits_and_a_changed_preset_are_segmented_again(run) -> None:
 def test_a_changed_preset_is_identified_by_its_values_and_not_by_their_names() -> None:
     before, renamed = (make_dataclass("Stage", names) for names in (("low", "high"), ("minimum", "maximum")))
     assert values_of(before(1, 2)) == values_of(renamed(1, 2)) != values_of(renamed(2, 1))
+
+
+def test_only_tables_equal_those_of_a_whole_result_and_are_reused_until_masks_are_wanted(run, tmp_path: Path) -> None:
+    assert run("csv", "mot", tables_only=True) == 2
+    result = tmp_path / "out/fox"
+    tables = {name: (result / name).read_bytes() for name in ("objects.csv", "mot.txt")}
+    assert not [*result.glob("masks"), *result.glob("overlay.*")]
+    assert "overlay.mp4" not in (result / "index.html").read_text()
+    assert [item.clip for item in discover([str(tmp_path)]).items] == ["fox"]
+    assert run("csv", tables_only=True) == 0
+    assert run("csv", "mot") == 2
+    assert (result / "overlay.mp4").exists()
+    assert tables == {name: (result / name).read_bytes() for name in tables}
+    assert run("csv", tables_only=True) == 0
+    for formats in ((), ("csv", "green")):
+        with pytest.raises(InputError, match="expected one or more of csv"):
+            run(*formats, tables_only=True)

@@ -238,7 +238,7 @@ def test_a_training_fails_if_it_cannot_store_the_field(dataset, tmp_path, monkey
     assert not run_of(settings, "blind").model.exists()
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_cameras_do_not_follow_a_detector_that_is_blind_on_streams(dataset, tmp_path):
     settings = local_settings(tmp_path)
     champion = train(experiment(2), dataset, None, settings, register_as="balls").reference
@@ -284,7 +284,7 @@ def test_the_documented_service_tracks_without_this_package(model, tmp_path):
     assert (found["masks"] & (truth[1:] > 0)).sum() > 0.7 * (found["masks"] | (truth[1:] > 0)).sum()
 
 
-@pytest.mark.slow
+@pytest.mark.minutes
 def test_a_killed_training_resumes_in_either_round(dataset, tmp_path):
     settings = local_settings(tmp_path)
     train(experiment(8), dataset, None, settings, training_id="whole")
