@@ -34,7 +34,6 @@ class Taught(Colour):
 
 
 @pytest.mark.usefixtures("prefect_server")
-@pytest.mark.minutes(cpu=2)
 def test_a_new_method_with_a_teacher_is_retrained_and_promoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(METHODS, "colour", (ToyConfig, Taught))
     monkeypatch.setitem(TEACHERS, "red", PredictorConfig(name="red", pipeline=RedTeacher()))
