@@ -19,7 +19,7 @@ from tasks.base.settings import Settings
 from tasks.compute.allocation import select_device
 from tasks.dataset.snapshot import DatasetPin, DatasetSnapshot
 from tasks.promotion.compare import HEADS, Comparison
-from tasks.promotion.decide import MIN_CLIPS, decide, describe, is_no_worse
+from tasks.promotion.decide import decide, describe, prefers_detector
 from tasks.promotion.evidence import Evidence, GateRule, Purpose
 from tasks.promotion.ledger import apply_decision, read_decisions
 from tasks.promotion.record import DecisionRecord
@@ -160,9 +160,8 @@ class ModelChoice(NamedTuple):
 def choose_model(
     head: TrainingResult, detector: TrainingResult, plan: TrainingPlan, settings: Settings, on_progress: OnProgress
 ) -> ModelChoice:
-    """Return the detector if it is shown to be no worse than the much slower head. ``plan`` is the head's.
+    """Return the detector or the head, by ``prefers_detector``. ``plan`` is the head's.
 
-    On very few clips the detector must also be ahead, because one of so little footage may fail on any other.
     The evidence is kept in the detector's folder, so the same call later makes the same choice at once.
     """
     run = RunFolder(root=location(detector.model_uri).parent)
@@ -176,8 +175,7 @@ def choose_model(
         evidence, _ = Comparison(challenger, plan, pins, settings, on_progress).against(files)
         recorded = TypeAdapter(Evidence).dump_python(evidence, mode="json")
         run.write(_RECORD, {"head": files.weights_sha256, "evidence": recorded})
-    is_tested = len(evidence.gains) >= MIN_CLIPS or sum(evidence.gains) > GateRule().min_gain * len(evidence.gains)
-    has_won = is_tested and is_no_worse(evidence, GateRule())
+    has_won = prefers_detector(evidence, GateRule())
     facts = describe(evidence, GateRule(), "the head")
     sentence = f"{'the detector' if has_won else 'the head on DINOv2'}. The detector's result: {facts}"
     _upload(sentence, head.run_id, settings)

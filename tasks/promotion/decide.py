@@ -162,6 +162,15 @@ def is_no_worse(evidence: Evidence, rule: GateRule) -> bool:
     return not (find_collapse(evidence, rule) or find_loss(evidence, rule) or _find_doubt(evidence, rule))
 
 
+def prefers_detector(evidence: Evidence, rule: GateRule) -> bool:
+    """Return whether a detector is shown to be no worse than the much slower head of the same training.
+
+    On very few clips it must also be ahead, because one of so little footage may fail on any other.
+    """
+    is_tested = len(evidence.gains) >= MIN_CLIPS or sum(evidence.gains) > rule.min_gain * len(evidence.gains)
+    return is_tested and is_no_worse(evidence, rule)
+
+
 def is_better(evidence: Evidence, rule: GateRule) -> bool:
     """Return whether a challenger gains, and nothing speaks against it."""
     return outcome_of(evidence, rule) == "better" and (bool(evidence.labels) or is_no_worse(evidence, rule))

@@ -13,6 +13,7 @@ from tasks.base.options import RecipeRequest
 from tasks.dataset.catalog import open_dataset
 from tasks.dataset.pseudo_labels import write_pseudo_labels
 from tasks.experiment.config import load_experiment
+from tasks.promotion.decide import is_no_worse
 from tasks.promotion.ledger import read_decisions
 from tasks.registry.model_files import load_model, read_description
 from tasks.registry.registry import resolve_model
@@ -82,7 +83,7 @@ def labelled(folder, num_known, num_clips, speed_px=2.0):
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("prefect_server", "pretrained_weights")
 def test_one_run_has_both_models_and_the_better_one_is_the_champion(tmp_path, monkeypatch):
-    monkeypatch.setattr("tasks.promotion.champion.MIN_CLIPS", 2)
+    monkeypatch.setattr("tasks.promotion.champion.prefers_detector", is_no_worse)  # also on two clips
     dataset = labelled(tmp_path, num_known=2, num_clips=2)
     overrides = ["optimisation.num_steps=100", "optimisation.global_batch_size=4"]
     result = train_gwm(dataset, overrides=overrides, register_as="balls")

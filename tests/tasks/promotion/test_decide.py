@@ -7,7 +7,7 @@ import pytest
 from scipy.stats import t, ttest_1samp
 
 from model.metrics.detection import BoxCounts
-from tasks.promotion.decide import decide, is_clear, paired_difference
+from tasks.promotion.decide import decide, is_clear, paired_difference, prefers_detector
 from tasks.promotion.evidence import BenchmarkScores, GateRule, LabelScores
 from tasks.promotion.record import DecisionRecord
 from tests.tasks.promotion.test_former_rule import compared, students
@@ -35,6 +35,13 @@ def test_an_equal_challenger_is_rarely_said_to_be_better(num_clips):
     assert 0.03 < rate(0.05, RULE_6) < 0.07
     assert rate(0.01, RULE) < 0.03
     assert rate(0.05, RULE) < 0.12  # the price of the prior where recordings differ far more than it assumes
+
+
+def test_a_detector_must_be_ahead_of_the_head_only_on_few_clips():
+    assert prefers_detector(gains(0.0, 0.0, 0.0, 0.0, 0.0), RULE)
+    assert not prefers_detector(gains(0.0, 0.0, 0.0, 0.0), RULE)
+    assert prefers_detector(gains(0.05, 0.0, 0.03, 0.0), RULE)
+    assert not prefers_detector(gains(0.3, 0.3, 0.3, -0.3), RULE)
 
 
 def of_kinds(new, earlier, cameras=(), recording=None):
