@@ -20,7 +20,6 @@ from model.video.cues.in_place import bodies, turning
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.pause_filling import PauseFilling
 from model.video.cues.proposals import spread
-from model.video.foreground import is_hazy
 from model.video.masks import otsu_threshold, recentre
 from model.video.steps.base import Context, Estimate, Step
 from model.video.tracking.detection import detect
@@ -41,16 +40,13 @@ class SeedFromMotion(Step):
 class SeedFromPlate(Step):
     """Takes the first background subtraction, and the motion that touches its masks.
 
-    Where only one of them sees an object, appearance decides. The samples of a clear scene get no motion, which there
-    mostly adds reflections and joins neighbours.
+    Where only one of them sees an object, appearance decides.
     """
 
     def __call__(self, estimate: Estimate, context: Context) -> Estimate:
         scene = context.scene
         assert scene.first_subtraction
         motion, change = confirmed_motion(scene.motion.masks, scene.first_subtraction)
-        if scene.is_sampled and not is_hazy(scene.chunk.images[0]):
-            motion = change
         union = torch.maximum(motion, change)
         return replace(estimate, coarse=union * bool((union > 0.5).any()), seed_probability=(motion + change) / 2)
 
