@@ -70,7 +70,7 @@ test-slow: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## Tests of real server
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "slow and not minutes" $(PYTEST_ARGS)
 
 # One run of pytest for both kinds, so that they share servers and the other tests fill the cores beside a long one.
-test-ci: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## The slow tests, and part CI_PART of the long tests without its clusters
+test-ci: $(STAMP) $(MEDIAMTX) $(KUSTOMIZE) $(POSTGRES) ## Part CI_PART of the slow and the long tests, without its clusters
 	$(PYTEST) --dist=loadscope --numprocesses=3 -m "(slow or minutes) and not alone" --part=$(CI_PART) $(PYTEST_ARGS)
 
 # Most parts have no cluster (status 5).

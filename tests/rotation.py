@@ -2,11 +2,13 @@
 
 The marker ``minutes(cpu=3)`` gives a test's cost in core-minutes. A test that costs more than a whole part is in none.
 On a module, it gives the cost of all its tests, which stay together because they share a costly fixture.
+A part also has only half of the files of slow tests, by its parity, and all tests that are marked ``always``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import zlib
+from collections.abc import Generator, Mapping
 from itertools import count, islice
 
 import pytest
@@ -34,12 +36,31 @@ def split(costs: Mapping[str, float], limit: float) -> list[list[str]]:
     return parts
 
 
+def _is_in_other_half(item: pytest.Item, part: int) -> bool:
+    """A file's half follows from its name, so that a new file moves no other."""
+    rotates = item.get_closest_marker("slow") and not any(map(item.get_closest_marker, ("always", "minutes")))
+    return bool(rotates and (zlib.crc32(item.nodeid.partition("::")[0].encode()) + part) % 2)
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--part", type=int, help="of the tests marked `minutes`, keep this part, modulo their number")
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, None, None]:
+    """Leave out the other parts, and then, once fixtures have marked their tests as slow, the other half."""
+    _keep_part(config, items)
+    yield
+    if (part := config.getoption("part")) is not None:
+        _leave_out(config, items, {item for item in items if _is_in_other_half(item, part)})
+
+
+def _leave_out(config: pytest.Config, items: list[pytest.Item], unwanted: set[pytest.Item]) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if item in unwanted])
+    items[:] = [item for item in items if item not in unwanted]
+
+
+def _keep_part(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Split before ``-m`` and ``-k`` select, so that they do not change the parts."""
     costs = {}
     units = {}
@@ -53,8 +74,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     parts = split(costs, PART_CORE_MINUTES)
     number = config.getoption("part") % len(parts)
     left_out = costs.keys() - parts[number]
-    config.hook.pytest_deselected(items=[item for item in items if units.get(item) in left_out])
-    items[:] = [item for item in items if units.get(item) not in left_out]
+    _leave_out(config, items, {item for item in items if units.get(item) in left_out})
     config.stash[_PLAN] = [
         f"long tests of part {number} (the parts are 0 to {len(parts) - 1}), in core-minutes:",
         *(f"{costs[name]:6.1f}  {name}" for name in parts[number]),

@@ -116,6 +116,7 @@ def test_a_test_of_kills_or_locks_is_recognised(test: str) -> None:
 )
 def test_the_path_on_s3_and_the_acceptance_tests_of_the_gate_do_not_rotate(test: str) -> None:
     assert "mark.minutes" not in source_of(test)
+    assert "mark.always" in source_of(test)
 
 
 @pytest.mark.parametrize("failing", ["none", *STEPS])

@@ -1,4 +1,4 @@
-"""The parts of the long tests."""
+"""The parts of the long and the slow tests."""
 
 from __future__ import annotations
 
@@ -69,9 +69,16 @@ def test_the_tests_of_a_marked_module_share_their_cost_and_their_part(tmp_path: 
     assert "2 passed" in run(tmp_path, mark + "def test_a(): pass\ndef test_b(): pass", ["--part=1"])
 
 
+@pytest.mark.slow
+def test_two_consecutive_parts_have_each_slow_test_once_and_both_have_those_marked_always(tmp_path: Path) -> None:
+    tests = "import pytest\npytestmark = pytest.mark.slow\ndef test_a(): pass\n@pytest.mark.always\ndef test_b(): pass"
+    passed = [re.findall(r"^PASSED .*test_(\w)$", run(tmp_path, tests, [f"--part={n}"]), re.MULTILINE) for n in (4, 5)]
+    assert sorted(passed) == [["a", "b"], ["b"]]
+
+
 def run(tmp_path: Path, tests: str, options: list[str]) -> str:
     (tmp_path / "test_it.py").write_text(tests)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n minutes\n alone")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n minutes\n alone\n slow\n always")
     environment = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-m", "pytest", "-rp", "-p", "xdist", "-p", "tests.rotation", *options]
     return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)

@@ -43,7 +43,7 @@ from tasks.training.state.run_folder import config_as_started
 from tests.releases import NAMES, unpack
 from tests.resources.make_release import HALF, TRAIN
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.always]
 
 FIRST = "fa3348c"
 SECOND = "9380715"

@@ -33,6 +33,7 @@ class Taught(Colour):
         return LossTerms(total=0 * self.threshold, masks=self.segment(batch["seen"]).probabilities)
 
 
+@pytest.mark.always
 @pytest.mark.usefixtures("prefect_server")
 def test_a_new_method_with_a_teacher_is_retrained_and_promoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(METHODS, "colour", (ToyConfig, Taught))

@@ -52,6 +52,7 @@ def interrupt(now: TrainingProgress) -> None:
         raise KeyboardInterrupt
 
 
+@pytest.mark.always
 @pytest.mark.timeout(1800)
 @pytest.mark.usefixtures("prefect_server", "ray_cluster")
 def test_everything_lies_on_s3_and_no_secret_is_left(

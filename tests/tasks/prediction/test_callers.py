@@ -86,6 +86,7 @@ def gate_of(model: str, dataset: str) -> Comparison:
     return Comparison(read_model_files(model), plan, [open_dataset(dataset).pin], HERE)
 
 
+@pytest.mark.always
 @pytest.mark.usefixtures("pretrained_weights")
 def test_the_gate_gets_the_masks_of_segment_on_a_clip_of_ten_seconds(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(training_data, "frame_of", lambda clip, index: textured_frame(clip, 1 + abs(index % 48 - 24)))
