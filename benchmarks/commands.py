@@ -24,10 +24,15 @@ class Cost(NamedTuple):
 def segment(video: Path, out: Path, *options: str, checkout: Path | None = None) -> Cost:
     """Run ``gwm segment`` in a new process; with ``checkout``, the code in that folder."""
     command = [sys.executable, "-m", "gwm", "segment", str(video), "--out", str(out), *options]
+    return cost_of(command, out, checkout)
+
+
+def cost_of(command: list[str], out: Path, cwd: Path | None = None) -> Cost:
+    """Run a command that writes into the folder ``out``."""
     started = time.monotonic()
     before = os.times()
     peak = 0
-    with psutil.Popen(command, stdout=subprocess.DEVNULL, cwd=checkout) as process:
+    with psutil.Popen(command, stdout=subprocess.DEVNULL, cwd=cwd) as process:
         while process.poll() is None:  # ru_maxrss would count this process's memory, which the child starts with
             peak = max(peak, process.memory_info().rss)
             time.sleep(0.05)

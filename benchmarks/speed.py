@@ -23,7 +23,7 @@ from typing import NamedTuple
 import av
 import cv2
 
-from benchmarks.commands import Cost, segment
+from benchmarks.commands import Cost, cost_of, segment
 from benchmarks.footage import davis_frames, require
 from model.masks.shapes import Image
 from tasks.base.settings import Settings
@@ -123,11 +123,14 @@ def measure(case: Case, given: argparse.Namespace, folder: Path) -> None:
     if given.long:
         long = write_clip(case._replace(num_frames=10 * case.num_frames), frames, folder)
         report("ten times as long", run(long, *case.options), ours)
-    if given.peers_python:
-        script = Path(__file__).with_name("mog2_bytetrack.py")
-        started = time.monotonic()
-        subprocess.run([given.peers_python, "-P", script, video, folder / "peer"], check=True)
-        print(f"  MOG2 and ByteTrack: {(time.monotonic() - started) / ours.seconds:.2f} x the time")
+    for name, python, script in (
+        ("MOG2 and ByteTrack", given.peers_python, "mog2_bytetrack.py"),
+        ("YOLO26n-seg", given.yolo_python, "yolo_peer.py"),
+    ):
+        if python:
+            out = Path(tempfile.mkdtemp(dir=folder))
+            command = [python, "-P", str(Path(__file__).with_name(script)), str(video), str(out)]
+            report(name, cost_of(command, out), ours)
 
 
 def main(options: Sequence[str] = ()) -> None:
@@ -141,6 +144,7 @@ def main(options: Sequence[str] = ()) -> None:
     parser.add_argument("--long", action="store_true", help="also time ten times the length")
     parser.add_argument("--size", type=int, nargs=2, metavar=("WIDTH", "HEIGHT"), help="in place of each case's own")
     parser.add_argument("--peers-python", help="as for the scoreboard, with PyAV: also time MOG2 and ByteTrack")
+    parser.add_argument("--yolo-python", help="an interpreter with ultralytics: also time YOLO26n-seg")
     given = parser.parse_args(options)
     for name in given.cases:
         case = CASES[name]._replace(size=tuple(given.size or CASES[name].size))
