@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np
 from jaxtyping import Float
@@ -44,6 +44,12 @@ def union(first: Box, second: Box) -> Box:
     a = first.tolist()
     b = second.tolist()
     return np.array([min(a[0], b[0]), min(a[1], b[1]), max(a[2], b[2]), max(a[3], b[3])])
+
+
+def mean_around(path: Mapping[int, Box], frame: int, radius: int) -> Box:
+    """Average a track's boxes over symmetric pairs of frames, which keeps a box that moves or grows evenly."""
+    offsets = (n for n in range(-radius, radius + 1) if frame + n in path and frame - n in path)
+    return np.asarray(np.mean([path[frame + n] for n in offsets], 0))
 
 
 def translation(first: Sequence[float], second: Sequence[float]) -> list[float]:

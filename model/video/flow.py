@@ -40,6 +40,7 @@ _BATCH_PIXELS = 4_000_000
 _ORDINARY_RATE = 30.0  # frames per second
 _MIN_SIDE_PX = 32  # DIS needs this many
 _STORED_SIZE = (64, 112)  # the flow of one minute of video then takes 80 MB
+_COARSE_SIDE_PX = 224
 _TEST_SIDE_PX = 214  # of the images on which the flow is tested
 _NOISE_FRACTION = 0.002  # of the frame; a change of about this size says little about the flow
 _MAX_UNEXPLAINED = 0.25  # the median is 0.00 in ordinary video, and 0.46 for its frames about a second apart
@@ -134,6 +135,14 @@ def batches_with_flow(
             flows = []
     if images:
         yield FrameBatch(start=start, images=images, flows=flows)
+
+
+def coarse_flow(images: Iterable[Image], estimator: OpticalFlowEstimator | None) -> ChunkFlow:
+    """Return flow that is good enough to propagate masks, at a small part of the cost of that for motion masks."""
+    flow = ChunkFlow()
+    for batch in batches_with_flow(images, estimator, FlowConfig(side_px=_COARSE_SIDE_PX), stride=2):
+        flow.extend(batch.flows, batch.images)
+    return flow
 
 
 def flow_gap(frame_rate: float) -> int:

@@ -12,18 +12,22 @@ import numpy as np
 import torch
 from jaxtyping import Float
 from torch import Tensor
+from torch.nn import functional as F
 
 from model.masks.run_length import RunLengthIds
 from model.masks.shapes import Image
-from model.masks.soft import roi_slices
+from model.masks.soft import resize_mask, roi_slices
 from model.video.background import difference, evenly_spaced
 from model.video.cache import cached, fingerprint
 from model.video.camera import CameraEstimation, CameraMotion
-from model.video.chunk import Chunk, ChunkResult, Networks, Observer, Pipeline
+from model.video.chunk import Chunk, ChunkMasks, ChunkResult, Networks, Observer, Pipeline
 from model.video.cues.background_subtraction import BackgroundSubtraction, cached_masks
+from model.video.cues.in_place import may_turn
 from model.video.cues.motion import MotionSegmentation, MovingPixels
 from model.video.familiarity import UNFAMILIAR, is_unfamiliar
-from model.video.flow import ChunkFlow, flow_fails
+from model.video.flow import ChunkFlow, coarse_flow, flow_fails
+from model.video.foreground import is_hazy
+from model.video.masks import as_tensor
 from model.video.propagation import in_all_frames
 from model.video.registration import register, travels
 from model.video.spool import FrameSpool, ProbabilitySpool
@@ -205,16 +209,24 @@ class FromMotion(Pipeline):
         flow, masks, is_strong = cached(networks.cache, (chunk.key, "motion"), segment_motion)
         motion = MovingPixels(masks=masks, is_strong=is_strong)
         chunk = replace(chunk, flow=flow)
-        first = None
-        if networks.foreground and self._has_plate(chunk, networks):
-            run = partial(self.change.find, chunk, networks.foreground)
-            first = cached_masks(networks.cache, chunk, ("first subtraction",), run)
+        first = self._subtract(chunk, networks) if self._has_plate(chunk, networks) else None
         moves = any(not each.is_static and len(each.frames) > 1 for each in chunk.camera.stretches)
         can_follow = moves and self.subtracts_background and networks.following is not None
         return Scene(chunk=chunk, whole=chunk, motion=motion, first_subtraction=first, can_follow=can_follow)
 
+    def _subtract(self, chunk: Chunk, networks: Networks) -> ChunkMasks:
+        assert networks.foreground
+        run = partial(self.change.find, chunk, networks.foreground)
+        found = cached_masks(networks.cache, chunk, ("first subtraction",), run)
+        assert found
+        return found
+
     def _measure_samples(self, chunk: Chunk, networks: Networks, observer: Observer) -> Scene:
-        """Measure a time lapse of the frames of which the plate is made."""
+        """Measure a time lapse of the frames of which the plate is made.
+
+        The motion network runs only where a plate misses objects: in haze, or if they turn in place. Elsewhere it
+        mostly adds reflections and joins neighbours.
+        """
         indices = evenly_spaced(len(chunk))
         samples = replace(
             chunk,
@@ -223,9 +235,25 @@ class FromMotion(Pipeline):
             camera=chunk.camera.at(indices),
             key=f"samples of {chunk.key}",
         )
+        if not is_hazy(samples.images[0]):
+            flow = coarse_flow(samples.images, networks.flow_estimator)
+            if not may_turn(flow):
+                observer.on_frames(len(chunk))
+                return self._clear_scene(replace(samples, flow=flow), chunk, networks)
         on_samples = Observer(on_frames=lambda count: observer.on_frames(indices[count - 1] + 1))
         sparse = replace(self, flow=replace(self.flow, static_max_frame_rate=None))  # the motion only seeds the prior
         return replace(sparse._measure(samples, networks, on_samples), whole=chunk)
+
+    def _clear_scene(self, samples: Chunk, whole: Chunk, networks: Networks) -> Scene:
+        """Let the first subtraction stand for the masks of the motion network, at their size.
+
+        It is widened by a pixel, so that appearance decides on the rim.
+        """
+        first = self._subtract(samples, networks)
+        size = networks.segmenter.segment(as_tensor(samples.images[0])[None]).probabilities.shape[2:]
+        masks = torch.stack([resize_mask(each, size) for each in first.masks.groups()])
+        motion = MovingPixels(masks=F.max_pool2d(masks, 3, stride=1, padding=1), is_strong=True)
+        return Scene(chunk=samples, whole=whole, motion=motion, first_subtraction=first, is_clear=True)
 
     def _has_plate(self, chunk: Chunk, networks: Networks) -> bool:
         is_possible = self.subtracts_background and networks.foreground is not None

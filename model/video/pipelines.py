@@ -149,7 +149,8 @@ class Default(FromMotion):
         is_proposed = any(isinstance(step, AddProposedObjects) for step in steps)
         prior = self.objectness
         if facts.is_sampled:
-            num_patches = prior.num_patches // 2 if facts.is_long else prior.num_patches  # every sample is a keyframe
+            is_coarse = facts.is_clear or facts.is_long  # in a long chunk, every sample is a keyframe
+            num_patches = prior.num_patches // 2 if is_coarse else prior.num_patches
             prior = replace(prior, keyframe_seconds=2 * prior.keyframe_seconds, num_patches=num_patches)
         steps.append(
             CompleteByAppearance(

@@ -248,7 +248,10 @@ class BackgroundSubtraction:
         """Estimate the plate of a stretch from the masks of its ``evenly_spaced`` frames; None for a close-up."""
         found = np.array([mask.numpy() > 0.5 for mask in first])
         known = np.array([resize_linear(mask.numpy(), found.shape[1:]) > 0.5 for mask in prior])
-        samples, objects = aligned_samples(stretch, list(known | found), has_margin=not chunk.is_burst)
+        excluded = known | found
+        if chunk.is_burst:  # where that leaves no sample, the first run has marked a ghost
+            excluded = np.where(excluded.all(0), known, excluded)
+        samples, objects = aligned_samples(stretch, list(excluded), has_margin=not chunk.is_burst)
         samples = in_one_light(samples, objects)
         background = estimate_background(samples, objects)
         is_hidden = (known & (background.support == 0)).mean() > max(self.close_up_area, known.mean() / 2)

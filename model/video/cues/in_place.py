@@ -5,7 +5,7 @@ The other cues see only the part that changes, and take even that for scenery, b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import cv2
 import numpy as np
@@ -22,19 +22,25 @@ MOVING_PART = 0.04
 _MIN_AREA = 0.05  # of the frame, per object
 _MAX_BODIES = 3  # in one region
 _RIM_MOTION = 0.3  # the probability; a surface hardly moves where it turns away from the camera
+_MIN_STEP_PX = 0.05  # of the stored flow
 _MOSTLY = 0.8
 
 
-def bodies(
-    objects: Bool[np.ndarray, "n h w"], seeds: Bool[np.ndarray, "t h w"], count: Callable[[Mask], int]
-) -> Iterator[Mask]:
+def bodies(objects: Iterable[Mask], seeds: Bool[np.ndarray, "t h w"], count: Callable[[Mask], int]) -> Iterator[Mask]:
     """Yield the large regions that some keyframes all show as ``objects``, and within which the seeds stay.
 
-    Somebody who passes a parked car leaves its region. ``count`` tells a body from an audience or a queue.
+    Somebody who passes a parked car leaves its region. ``count`` tells a body from an audience or a queue. The
+    keyframes are read only for as long as a large region remains.
     """
+    seen = []
+    regions = list[Region]()
+    for mask in objects:
+        seen.append(mask)
+        if not (regions := components(np.all(seen, 0), round(_MIN_AREA * mask.size))[1]):
+            return
     trails = cv2.connectedComponents((seeds.mean(0) > MOVING_PART).view(np.uint8))[1]
-    places = cv2.connectedComponents(objects.any(0).view(np.uint8))[1]
-    for region in components(objects.min(0), round(_MIN_AREA * places.size))[1]:
+    places = cv2.connectedComponents(np.any(seen, 0).view(np.uint8))[1]
+    for region in regions:
         body = _painted(region, places.shape)
         moving = np.isin(trails, trails[body]) & (trails > 0)
         rim = np.ones((len(body) // 10,) * 2, np.uint8)
@@ -42,6 +48,16 @@ def bodies(
         stays = moving[body].mean() > MOVING_PART and place[moving].mean() > _MOSTLY
         if stays and seeds[:, body].mean() < _MOSTLY and count(body) <= min(_MAX_BODIES, body.mean() / _MIN_AREA):
             yield body
+
+
+def may_turn(flow: ChunkFlow) -> bool:
+    """Return whether ``turning`` could find anything, from the flow alone."""
+    steps = np.array([each.numpy() for each in flow.by_gap[1] if each is not None], np.float32)
+    if not len(steps):
+        return False
+    usual = np.median(steps, 0)
+    is_moving = ((steps * usual).sum(1) > _MIN_STEP_PX * np.hypot(*usual)).mean(0) > _MOSTLY
+    return any(each.is_inside(flow.size) for each in components(is_moving, round(_MIN_AREA * is_moving.size / 2))[1])
 
 
 def turning(motion: Float[np.ndarray, "t h w"], flow: ChunkFlow) -> Iterator[Mask]:

@@ -38,7 +38,7 @@ class ChangedRegion(NamedTuple):
 class SteadyRegions:
     """What a track of change needs to count as an object. Changes are multiples of the local noise."""
 
-    min_change: float = 1.3
+    min_change: float = 1.0
     """The outline of a region."""
     min_peak: float = 3.0
     """Its highest change, in most frames."""

@@ -37,6 +37,8 @@ class Facts:
     """Whether the camera is static, possibly with pans in between."""
     is_sampled: bool = False
     """Whether only samples of a static chunk were measured."""
+    is_clear: bool = False
+    """Whether the plate of these samples shows their objects so well that the motion network has not run."""
     is_long: bool = False
     camera_travels: bool = False
     """Whether it leaves its place. One that only wobbles or turns a little may still count as moving."""
@@ -71,6 +73,7 @@ class Scene:
     first_subtraction: ChunkMasks | None = None
     """What background subtraction finds without a prior; None if it does not apply."""
     can_follow: bool = False
+    is_clear: bool = False
 
     @property
     def is_sampled(self) -> bool:
@@ -86,6 +89,7 @@ class Scene:
             flow_fails=self.chunk.flow.fails,
             is_static=self.chunk.camera.is_static,
             is_sampled=self.is_sampled,
+            is_clear=self.is_clear,
             is_long=len(self.whole) >= LONG_SECONDS * self.whole.frame_rate,
             camera_travels=self.chunk.flow.travel() * self.chunk.frame_rate > MIN_TRAVEL,
             has_strong_motion=self.motion.is_strong,

@@ -24,7 +24,7 @@ from model.video.chunk import Chunk, ChunkMasks, Networks, Reference
 from model.video.cues.fusion import agreed_between, propagated
 from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.proposals import Proposal, Proposals, added_to, moving_layers, spread, weak_motion
-from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
+from model.video.flow import ChunkFlow, coarse_flow
 from model.video.masks import as_tensor
 from model.video.pacing import unchanged_since
 from model.video.spool import ProbabilitySpool
@@ -33,7 +33,6 @@ from model.video.steps.base import Context, Estimate, Step
 _PATCH_AREA_PX = 14**2
 _NUM_REMEMBERED = 6  # keyframes, for the next chunk
 _WEAK = "the motion is weak, so the masks rest on appearance: check them in gwm review, as the object may be stationary"
-_SAMPLED_FLOW = FlowConfig(side_px=224)
 
 
 @dataclass(frozen=True)
@@ -68,7 +67,9 @@ class AddProposedObjects(Step):
         )
         if sum(each.any() for each in verified) < 2:  # one sighting is no track
             return estimate
-        flow = _flow_of(scene.whole, context.networks) if scene.is_sampled else scene.chunk.flow
+        flow = scene.chunk.flow
+        if scene.is_sampled:
+            flow = coarse_flow(scene.whole.camera.stretches[0].images, context.networks.flow_estimator)
         if not any(each.patches.is_moving.any() for each in seen) and not needs_memory(memory):
             estimate = replace(estimate, warning=_WEAK)
         is_replaced = [each.is_close_up and mask.any() for each, mask in zip(seen, verified, strict=True)]
@@ -129,14 +130,6 @@ def _in_all_frames(
     new = torch.stack([each.probability_on(mask) for each, mask in pairs])
     every = torch.stack([each.probability_on(mask | each.is_known) for each, mask in pairs])
     return map(torch.maximum, propagated(new, indices, flow), agreed_between(every, indices, flow))
-
-
-def _flow_of(chunk: Chunk, networks: Networks) -> ChunkFlow:
-    """Return coarse optical flow for a chunk of which only samples were measured."""
-    flow = ChunkFlow()
-    for batch in batches_with_flow(chunk.camera.stretches[0].images, networks.flow_estimator, _SAMPLED_FLOW, stride=2):
-        flow.extend(batch.flows)
-    return flow
 
 
 def _with_objects(

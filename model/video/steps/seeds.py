@@ -77,14 +77,16 @@ class SeedInPlace(Step):
             return estimate
         chunk = context.scene.chunk
         motion = context.scene.motion
-        frames = spread(range(len(chunk)), _NUM_PLACES)
         prior = replace(self.prior, num_patches=self.prior.num_patches // 2)
-        keyframes = prior.whole_frames(chunk, frames, motion.size, context.networks)
-        objects = keyframes.to_masks(keyframes.objectness).numpy() > 0.5
+
+        def objects_in(frame: int) -> Mask:
+            keyframes = prior.whole_frames(chunk, [frame], motion.size, context.networks)
+            return np.asarray(keyframes.to_masks(keyframes.objectness)[0] > 0.5)
 
         def count(mask: Mask) -> int:
             return len(detect(resize_area(chunk.images[0], mask.shape), mask, context.networks.close_ups, 0.0).boxes)
 
+        objects = map(objects_in, spread(range(len(chunk)), _NUM_PLACES))
         found = [*bodies(objects, estimate.coarse.numpy() > 0.5, count), *turning(motion.masks.numpy(), chunk.flow)]
         if not found:
             return estimate

@@ -11,7 +11,7 @@ import numpy as np
 from jaxtyping import Float
 from torch import Tensor
 
-from model.masks.boxes import Box
+from model.masks.boxes import Box, mean_around
 from model.masks.ids import MAX_ID
 from model.masks.regions import regions_in
 from model.masks.resize import resize_linear, resize_nearest
@@ -211,14 +211,13 @@ def one_track(masks: ProbabilitySpool) -> ChunkTracks:
 
 
 def _smoothed(path: dict[int, Box], frame_rate: float, frames: Container[int]) -> Iterator[tuple[int, Box]]:
-    """Fill the short gaps of a track, and yield the moving average of its boxes in those of ``frames`` that it has."""
+    """Fill the short gaps of a track, and return the moving average of its boxes in those of ``frames`` that it has."""
     boxes = dict(path)
     radius = round(_SMOOTHING_SECONDS * frame_rate)
     for start, stop in pairwise(sorted(path)):
         if 1 < stop - start <= _MAX_FILLED_SECONDS * frame_rate:
             boxes.update(enumerate(np.linspace(path[start], path[stop], stop - start + 1), start))
-    for t in (t for t in boxes if t in frames):
-        yield t, np.mean([boxes[t + n] for n in range(-radius, radius + 1) if t + n in boxes and t - n in boxes], 0)
+    return ((t, mean_around(boxes, t, radius)) for t in boxes if t in frames)
 
 
 def _covering(found: Detections, sure: dict[int, Box], others: dict[int, Box]) -> dict[int, Box]:

@@ -6,12 +6,12 @@ The bounding box of a mask swings with each stride, shrinks behind another objec
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 
 import numpy as np
 
-from model.masks.boxes import Box, box_areas, intersections, translation
+from model.masks.boxes import Box, box_areas, intersections, mean_around, translation
 
 PixelBoxes = Mapping[int, tuple[int, int, int, int]]
 """Left, top, width and height of the objects of one frame, by id."""
@@ -43,7 +43,9 @@ def steady_boxes(visible: Iterable[PixelBoxes], seconds: Sequence[float]) -> lis
     steady = [dict[int, tuple[int, int, int, int]]() for _ in shown]
     for number, path in sorted(paths.items()):
         path.update(_hidden(path, shown, _MAX_HIDDEN_SECONDS * frame_rate))
-        for frame, box in _smoothed(path, round(_SMOOTHING_SECONDS * frame_rate)):
+        for frame, own in path.items():
+            mean = mean_around(path, frame, round(_SMOOTHING_SECONDS * frame_rate))
+            box = mean - np.tile(translation(own.tolist(), mean.tolist()), 2)
             left, top, right, bottom = map(round, box.tolist())
             steady[frame][number] = left, top, max(1, right - left), max(1, bottom - top)
     return [*steady]
@@ -58,10 +60,3 @@ def _hidden(path: Mapping[int, Box], shown: Sequence[np.ndarray], max_frames: fl
         for frame, box in enumerate(np.linspace(path[start], path[stop], stop - start + 1)[1:-1], start + 1)
         if intersections(box[None], shown[frame]).sum() >= _MIN_COVERED * box_areas(box[None])[0]
     }
-
-
-def _smoothed(path: Mapping[int, Box], radius: int) -> Iterator[tuple[int, Box]]:
-    """Average over symmetric pairs of frames, which leaves a box that moves or grows evenly as it is."""
-    for t, box in path.items():
-        mean = np.mean([path[t + n] for n in range(-radius, radius + 1) if t + n in path and t - n in path], 0)
-        yield t, mean - np.tile(translation(box.tolist(), mean.tolist()), 2)

@@ -26,8 +26,8 @@ pytestmark = [pytest.mark.usefixtures("pretrained_weights"), pytest.mark.timeout
 MINIMUM_J = {
     ("default", "image"): 0.83,
     ("default", "two stills"): 0.93,
-    ("default", "burst"): 0.85,
-    ("default", "time lapse"): 0.86,
+    ("default", "burst"): 0.9,
+    ("default", "time lapse"): 0.89,
     ("default", "small object"): 0.79,
     ("default", "pause"): 0.83,
     ("default", "weak motion"): 0.92,
@@ -37,14 +37,14 @@ MINIMUM_J = {
     ("default", "static with a pan"): 0.9,
     ("default", "long static"): 0.8,
     ("default", "long close-up"): 0.8,
-    ("default", "faint"): 0.25,
+    ("default", "faint"): 0.4,
     ("default", "moving part"): 0.85,
     ("default", "turntable"): 0.8,
     ("bundled", "image"): 0.85,
     ("bundled", "small object"): 0.79,
     ("bundled", "static"): 0.78,
     ("bundled", "long static"): 0.8,
-    ("vans", "van and scenery"): 0.84,
+    ("vans", "van and scenery"): 0.88,
 }
 
 CORE_MINUTES = {"long close-up": 2, "static with a pan": 2} | dict.fromkeys(

@@ -106,6 +106,12 @@ def test_samples_get_no_self_training(facts, self_trains):
     assert (step.self_training is not None) == self_trains
 
 
+@pytest.mark.parametrize(("facts", "num_patches"), [(BRIEF, 576), (replace(BRIEF, is_clear=True), 288), (LONG, 288)])
+def test_samples_get_all_patches_only_in_a_brief_chunk_whose_plate_may_miss_objects(facts, num_patches):
+    (step,) = (each for each in presets.DEFAULT.pipeline._plan(facts) if isinstance(each, CompleteByAppearance))
+    assert step.prior.num_patches == num_patches
+
+
 def test_a_step_that_is_switched_off_is_left_out():
     pipeline = presets.DEFAULT.with_settings(small_objects=None, adds_proposals=False).pipeline
     assert [step.name for step in pipeline._plan(MOVING)] == ["SeedFromMotion", "CompleteByAppearance"]

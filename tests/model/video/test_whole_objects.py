@@ -13,7 +13,7 @@ from model.masks.regions import components
 from model.video.camera import CameraEstimation, CameraMotion
 from model.video.chunk import Chunk
 from model.video.cues.background_subtraction import BackgroundSubtraction
-from model.video.cues.in_place import turning
+from model.video.cues.in_place import bodies, may_turn, turning
 from model.video.flow import ChunkFlow
 from model.video.spool import ProbabilitySpool
 from model.video.tracking.atlas import nearby_groups
@@ -148,3 +148,33 @@ def test_only_a_bounded_region_that_always_moves_one_way_turns_in_place(columns,
         mask[15:50, span] = 1
         flow.extend([{1: torch.full((2, 64, 112), float(speed))}])
     assert len(list(turning(motion, flow))) == count
+
+
+@pytest.mark.parametrize(
+    ("columns", "speeds", "expected"),
+    [
+        pytest.param([slice(40, 70)] * 10, [0.3] * 10, True, id="turntable"),
+        pytest.param([slice(40, 70)] * 10, [1, -1] * 5, False, id="leaves"),
+        pytest.param([slice(0, 112)] * 10, [1] * 10, False, id="river"),
+        pytest.param([slice(40, 70), slice(40, 70), slice(0)] * 4, [1] * 12, False, id="path"),
+        pytest.param([], [], False, id="no flow"),
+    ],
+)
+def test_the_flow_alone_tells_whether_something_may_turn(columns, speeds, expected):
+    flow = ChunkFlow()
+    for span, speed in zip(columns, speeds, strict=True):
+        field = torch.zeros(2, 64, 112)
+        field[0, 15:50, span] = speed
+        flow.extend([{1: field}])
+    assert may_turn(flow) == expected
+
+
+@pytest.mark.parametrize(("side_px", "num_bodies", "num_unread"), [(40, 1, 0), (10, 0, 2)])
+def test_keyframes_are_read_only_while_they_may_show_a_body(side_px, num_bodies, num_unread):
+    body = np.zeros((64, 112), bool)
+    body[10 : 10 + side_px, 30 : 30 + side_px] = True
+    seeds = np.zeros((8, 64, 112), bool)
+    seeds[::2, 10:20, 30:50] = True
+    keyframes = iter([body] * 3)
+    assert len(list(bodies(keyframes, seeds, lambda mask: 1))) == num_bodies
+    assert len(list(keyframes)) == num_unread
