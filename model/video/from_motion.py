@@ -237,7 +237,7 @@ class FromMotion(Pipeline):
         )
         if not is_hazy(samples.images[0]):
             flow = coarse_flow(samples.images, networks.flow_estimator)
-            if not may_turn(flow):
+            if not may_turn(flow, indices):
                 observer.on_frames(len(chunk))
                 return self._clear_scene(replace(samples, flow=flow), chunk, networks)
         on_samples = Observer(on_frames=lambda count: observer.on_frames(indices[count - 1] + 1))

@@ -5,7 +5,7 @@ The other cues see only the part that changes, and take even that for scenery, b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import cv2
 import numpy as np
@@ -22,7 +22,7 @@ MOVING_PART = 0.04
 _MIN_AREA = 0.05  # of the frame, per object
 _MAX_BODIES = 3  # in one region
 _RIM_MOTION = 0.3  # the probability; a surface hardly moves where it turns away from the camera
-_MIN_STEP_PX = 0.05  # of the stored flow
+_NOISE_PX = 0.01  # of the stored flow, per frame
 _MOSTLY = 0.8
 
 
@@ -50,14 +50,19 @@ def bodies(objects: Iterable[Mask], seeds: Bool[np.ndarray, "t h w"], count: Cal
             yield body
 
 
-def may_turn(flow: ChunkFlow) -> bool:
-    """Return whether ``turning`` could find anything, from the flow alone."""
-    steps = np.array([each.numpy() for each in flow.by_gap[1] if each is not None], np.float32)
-    if not len(steps):
+def may_turn(flow: ChunkFlow, frames: Sequence[int]) -> bool:
+    """Return whether a large region has nearly the same flow throughout, unlike a road with its gaps.
+
+    ``flow`` is that between some ``frames`` of a video. This is a cheap test of whether ``turning`` is worth running.
+    """
+    pairs = zip(flow.by_gap[1], np.diff(frames), strict=False)
+    velocities = np.array([each.numpy() / gap for each, gap in pairs if each is not None], np.float32)
+    if not len(velocities):
         return False
-    usual = np.median(steps, 0)
-    is_moving = ((steps * usual).sum(1) > _MIN_STEP_PX * np.hypot(*usual)).mean(0) > _MOSTLY
-    return any(each.is_inside(flow.size) for each in components(is_moving, round(_MIN_AREA * is_moving.size / 2))[1])
+    usual = np.median(velocities, 0)
+    is_usual = np.linalg.norm(velocities - usual, axis=1) < np.hypot(*usual) / 2 - _NOISE_PX
+    regions = components(is_usual.mean(0) > _MOSTLY, round(_MIN_AREA * usual[0].size / 2))[1]
+    return any(each.is_inside(flow.size) for each in regions)
 
 
 def turning(motion: Float[np.ndarray, "t h w"], flow: ChunkFlow) -> Iterator[Mask]:

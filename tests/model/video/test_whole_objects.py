@@ -157,16 +157,18 @@ def test_only_a_bounded_region_that_always_moves_one_way_turns_in_place(columns,
         pytest.param([slice(40, 70)] * 10, [1, -1] * 5, False, id="leaves"),
         pytest.param([slice(0, 112)] * 10, [1] * 10, False, id="river"),
         pytest.param([slice(40, 70), slice(40, 70), slice(0)] * 4, [1] * 12, False, id="path"),
+        pytest.param([slice(40, 70)] * 12, [1, 0.2, 3] * 4, False, id="road"),
         pytest.param([], [], False, id="no flow"),
     ],
 )
 def test_the_flow_alone_tells_whether_something_may_turn(columns, speeds, expected):
     flow = ChunkFlow()
-    for span, speed in zip(columns, speeds, strict=True):
+    gaps = [1 + index % 2 for index in range(len(speeds))]
+    for span, speed, gap in zip(columns, speeds, gaps, strict=True):
         field = torch.zeros(2, 64, 112)
-        field[0, 15:50, span] = speed
+        field[0, 15:50, span] = speed * gap
         flow.extend([{1: field}])
-    assert may_turn(flow) == expected
+    assert may_turn(flow, np.cumsum([0, *gaps]).tolist()) == expected
 
 
 @pytest.mark.parametrize(("side_px", "num_bodies", "num_unread"), [(40, 1, 0), (10, 0, 2)])
