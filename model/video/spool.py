@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import math
 import os
 import pickle
@@ -81,15 +82,17 @@ class ObjectSpool(Iterable[_Item]):
 class ProbabilitySpool:
     """A list of tensors [k, h, w] with values in 0..1, stored on disk so that memory does not grow with a clip.
 
-    A frame [h, w] stands for two segments, its complement and itself, and takes half the space. The file is deleted
-    with the object. Pickling copies its content, so a spool can move between Ray workers.
+    A frame [h, w] stands for two segments, its complement and itself, and takes half the space. One that repeats
+    the last takes none. The file is deleted with the object. Pickling copies its content, so a spool can move between
+    Ray workers.
     """
 
     def __init__(self, frames: Iterable[Float[Tensor, "*k h w"]] = ()) -> None:
         self._file = tempfile.TemporaryFile(prefix="gwm_segments_")  # noqa: SIM115 - closed by the finaliser
         weakref.finalize(self, self._file.close)
         self._stored_shape: tuple[int, ...] = (0, 0, 0)
-        self._length = 0
+        self._offsets = list[int]()
+        self._last = b""
         self.extend(frames)
 
     @property
@@ -102,19 +105,24 @@ class ProbabilitySpool:
         for probabilities in frames:
             self._stored_shape = tuple(probabilities.shape)
             values = probabilities.detach().cpu().float().numpy().reshape(1, -1)
-            self._write(cv2.addWeighted(values, _LEVELS, values, 0, 0, dtype=cv2.CV_16U))  # rounds and clips at once
+            levels = cv2.addWeighted(values, _LEVELS, values, 0, 0, dtype=cv2.CV_16U)  # rounds and clips at once
+            self._write(levels.tobytes())
 
     def repeat(self) -> None:
         """Append the last frame again."""
-        self._write(self._read(-1))
+        self._offsets.append(self._offsets[-1])
 
-    def _write(self, levels: np.ndarray) -> None:
-        self._file.write(levels.data)
+    def _write(self, levels: bytes) -> None:
+        if self._offsets and levels == self._last:
+            self.repeat()
+            return
+        self._offsets.append(self._file.tell())
+        self._last = levels
+        self._file.write(levels)
         self._file.flush()
-        self._length += 1
 
     def __len__(self) -> int:
-        return self._length
+        return len(self._offsets)
 
     def __getitem__(self, frame: int) -> Float[Tensor, "k h w"]:
         levels = self._read(frame)
@@ -129,24 +137,26 @@ class ProbabilitySpool:
 
     def groups(self, segments: tuple[int, ...] = (1,)) -> Iterator[Float[Tensor, "h w"]]:
         """Yield ``group`` of every frame."""
-        return (self.group(frame, segments) for frame in range(self._length))
+        return (self.group(frame, segments) for frame in range(len(self)))
 
     def _read(self, frame: int) -> NDArray[np.uint16]:
         num_bytes = 2 * math.prod(self._stored_shape)
-        content = os.pread(self._file.fileno(), num_bytes, range(self._length)[frame] * num_bytes)
+        content = os.pread(self._file.fileno(), num_bytes, self._offsets[frame])
         return np.frombuffer(content, np.uint16).reshape(self._stored_shape)
 
     def __iter__(self) -> Iterator[Tensor]:
-        return map(self.__getitem__, range(self._length))
+        return map(self.__getitem__, range(len(self)))
 
     def __reduce__(self) -> tuple[Any, ...]:
-        self._file.seek(0)
-        return type(self), (), (self._stored_shape, self._length, zlib.compress(self._file.read(), level=1))
+        compressor = zlib.compressobj(level=1)
+        parts = [compressor.compress(self._read(frame).data) for frame in range(len(self))]
+        return type(self), (), (self._stored_shape, len(self), b"".join([*parts, compressor.flush()]))
 
     def __setstate__(self, state: tuple[tuple[int, ...], int, bytes]) -> None:
-        self._stored_shape, self._length, content = state
-        self._file.write(zlib.decompress(content))
-        self._file.flush()
+        self._stored_shape, length, content = state
+        frames = io.BytesIO(zlib.decompress(content))
+        for _ in range(length):
+            self._write(frames.read(2 * math.prod(self._stored_shape)))
 
 
 def packed_cells(cells: Float[np.ndarray, "6 h w"]) -> Float[Tensor, "6 h w"]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, field, replace
 from itertools import compress, pairwise
 
@@ -162,7 +163,9 @@ class MultiObjectTracking:
             is_steady = len(rows) >= _UNSURE_SECONDS * frame_rate and usual_change > _UNSURE_CHANGE
             numbers[number] = number * ((travels and (is_sure or is_steady)) or 4 * known.sum() > area.sum())
         confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
-        return replace(tracks, ids=RunLengthIds(numbers[labels] for labels in tracks.ids), confidence=confidence)
+        ids = copy(tracks.ids)
+        ids.renumber(numbers)
+        return replace(tracks, ids=ids, confidence=confidence)
 
     def track_boxes(
         self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float, frames: Sequence[int]

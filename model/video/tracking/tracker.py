@@ -11,7 +11,7 @@ import math
 from dataclasses import dataclass, replace
 
 import numpy as np
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 
 from model.masks.boxes import Box, box_areas, box_iou, boxes_of, intersections, translation, union
 from model.video.registration import Shift, shift_at
@@ -34,6 +34,7 @@ _SHAPE_SECONDS = 0.25
 _COLOUR_SECONDS = 0.7
 _REACH_SECONDS = 0.6
 
+_BORDER_PX = 2
 _MIN_SIZE_PX = 10.0  # the boxes of smaller objects are no more precise
 
 # The log-likelihood ratio of a match: its value without any difference, and the weights of its terms.
@@ -177,6 +178,11 @@ class Track:
         self.appearance = self.appearance + colour * (found.appearances[index] - self.appearance)
 
 
+def _is_cut(box: Box, size: tuple[int, ...]) -> Bool[np.ndarray, " 2"]:
+    """Return whether the frame's border cuts the width and the height of a box."""
+    return np.asarray((box[:2] < _BORDER_PX) | (box[2:] > np.array(size[::-1]) - _BORDER_PX))
+
+
 def _joined(found: Detections, box: Box) -> Detections:
     """Replace the detections within a box by the box itself, unless two of them are sure."""
     is_part = intersections(found.boxes, box[None])[:, 0] > _INSIDE * box_areas(found.boxes)
@@ -202,18 +208,23 @@ class Tracker:
     def without_splits(self, found: Detections) -> Detections:
         """Join the unsure detections on an object that is alone and was surely one. Call it before ``update``.
 
-        A second object can only come out from behind it if their foreground grows.
+        A second object can only come out from behind it if their foreground grows. That of an object which enters the
+        frame grows too, but only away from the border.
         """
-        tracks = [track for track in self.tracks if track.is_confirmed]
+        tracks = [track for track in self.tracks if track.is_confirmed or _is_cut(track.box, found.size).any()]
         if len(found.boxes) < 2 or not tracks:
             return found
         groups = dict.fromkeys(group for group, _ in found.votes.values() if group not in found.votes)
         wholes = boxes_of([*groups, *(part for part in found.votes if len(part.mask) < _UPRIGHT * part.mask.shape[1])])
-        overlaps = box_iou(wholes, np.array([track.box for track in tracks]))
-        is_alone = ((overlaps > _APART_IOU).sum(1) == 1) & (overlaps.max(1) > _SAME_IOU)
-        limits_px = _MAX_GROWTH * np.array([track.single_area_px for track in tracks])[overlaps.argmax(1)]
-        for box in wholes[is_alone & (box_areas(wholes) < limits_px)]:
-            found = _joined(found, box)
+        for box, overlaps in zip(wholes, box_iou(wholes, np.array([track.box for track in tracks])), strict=True):
+            track = tracks[overlaps.argmax()]
+            sides_px = box[2:] - box[:2]
+            is_cut = _is_cut(box, found.size)
+            enters = is_cut.any() and (is_cut | (sides_px < _MAX_GROWTH * (track.box[2:] - track.box[:2]))).all()
+            is_same = track.is_confirmed and overlaps.max() > _SAME_IOU
+            stays = is_same and sides_px.prod() < _MAX_GROWTH * track.single_area_px
+            if np.count_nonzero(overlaps > _APART_IOU) == 1 and (enters or stays):
+                found = _joined(found, box)
         return found
 
     def update(self, found: Detections, shift_px: Shift, seconds: float) -> dict[int, Box]:
@@ -238,7 +249,7 @@ class Tracker:
         own = np.array([track.box for track in tracks])[:, None]
         other = found.boxes
         sides = [np.maximum(each[..., 2:] - each[..., :2], 1) for each in (own, other)]
-        is_free = (np.minimum(own, other) > 2) & (np.maximum(own, other) < limits - 2)
+        is_free = (np.minimum(own, other) > _BORDER_PX) & (np.maximum(own, other) < limits - _BORDER_PX)
         is_free |= ~(is_free | is_free[..., [2, 3, 0, 1]])
         edges = (other - own) * is_free
         num_free = 1.0 * is_free[..., :2] + is_free[..., 2:]

@@ -37,6 +37,15 @@ def test_a_single_mask_is_spooled_as_two_segments() -> None:
     assert all(torch.equal(spool.group(2, (segment,)), spool[2][segment]) for segment in (0, 1))
 
 
+def test_a_repeated_mask_is_stored_once_and_survives_pickling() -> None:
+    masks = torch.rand(2, 5, 7, generator=torch.Generator().manual_seed(0))[[0, 0, 1, 1]]
+    spool = ProbabilitySpool(masks[:3])
+    spool.repeat()
+    for each in (spool, pickle.loads(pickle.dumps(spool))):
+        assert torch.allclose(torch.stack(list(each.groups())), masks, atol=1e-5)
+        assert each._file.tell() == masks[1:3].half().nbytes
+
+
 def test_run_length_ids_behave_like_the_array() -> None:
     ids = np.random.default_rng(0).integers(0, 3, (4, 5, 6)).astype(np.uint16)
     runs = RunLengthIds(ids)

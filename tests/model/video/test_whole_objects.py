@@ -42,15 +42,28 @@ def test_a_single_object_splits_only_if_it_grows_or_the_detector_is_sure(right, 
     tracker = Tracker(TrackerConfig())
     for _ in range(5):
         tracker.update(detect(IMAGE, mask_of((50, 50, 100, 90)), None, 0.0), np.zeros(2), 0.1)
-    whole = detect(IMAGE, mask_of((50, 50, right, 90)), None, 0.0)
-    halves = replace(
+    assert len(tracker.without_splits(in_halves((50, 50, right, 90), score)).boxes) == count
+
+
+@pytest.mark.parametrize(("bottom", "count"), [(90, 1), (110, 2)], ids=["enters", "another one beside it"])
+def test_an_object_that_enters_may_grow_only_away_from_the_border(bottom, count):
+    tracker = Tracker(TrackerConfig())
+    tracker.update(detect(IMAGE, mask_of((0, 50, 20, 90)), None, 0.0), np.zeros(2), 0.1)
+    assert len(tracker.without_splits(in_halves((0, 50, 90, bottom), 0.6)).boxes) == count
+
+
+def in_halves(box, score):
+    """Return two detections on one component."""
+    left, top, right, bottom = box
+    middle = (left + right) / 2
+    whole = detect(IMAGE, mask_of(box), None, 0.0)
+    return replace(
         whole,
-        boxes=np.array([[50.0, 50, 75, 90], [75, 50, right, 90]]),
+        boxes=np.array([[left, top, middle, bottom], [middle, top, right, bottom]]),
         scores=np.full(2, score),
         appearances=whole.appearances.repeat(2, 0),
         votes={part: (part, np.zeros((1, 1, 4))) for part in whole.parts},
     )
-    assert len(tracker.without_splits(halves).boxes) == count
 
 
 @pytest.mark.parametrize(
@@ -126,7 +139,6 @@ def test_a_track_that_darkens_the_ground_is_a_shadow_and_one_that_hides_it_is_no
 
 @pytest.mark.shared
 @pytest.mark.minutes
-@pytest.mark.xfail(strict=True, reason="the instance network cuts two of the cars into parts, which gives ten ids")
 def test_five_receding_cars_get_five_or_six_ids(tmp_path):
     video = shared_or_skip(SHARED / "data/long_unlabelled/road_from_above.mp4")
     assert len(gwm.segment(video, model="realtime", out=tmp_path).objects) in (5, 6)
