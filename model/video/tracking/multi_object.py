@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from copy import copy
 from dataclasses import dataclass, field, replace
 from itertools import compress, pairwise
 
@@ -149,7 +148,7 @@ class MultiObjectTracking:
                 change = resize_linear(changes[frame], labels.shape)
                 for number, each in objects.items():
                     changed[number].append(change[each.box][each.mask].mean())
-        numbers = np.zeros(max(seen, default=0) + 1, np.uint16)
+        scenery = set[int]()
         sizes_travelled = len(prior) / frame_rate / self.travel_seconds
         for number, rows in seen.items():
             x, y, length, area, known = np.array(rows).T
@@ -161,11 +160,9 @@ class MultiObjectTracking:
                 min_travel = min(min_travel, sizes_travelled * area.mean() ** 0.5)
             travels = len(rows) < 3 or travel >= min_travel  # a still shows an object once
             is_steady = len(rows) >= _UNSURE_SECONDS * frame_rate and usual_change > _UNSURE_CHANGE
-            numbers[number] = number * ((travels and (is_sure or is_steady)) or 4 * known.sum() > area.sum())
-        confidence = {number: value for number, value in tracks.confidence.items() if numbers[number]}
-        ids = copy(tracks.ids)
-        ids.renumber(numbers)
-        return replace(tracks, ids=ids, confidence=confidence)
+            if not ((travels and (is_sure or is_steady)) or 4 * known.sum() > area.sum()):
+                scenery.add(number)
+        return tracks.without(scenery)
 
     def track_boxes(
         self, detections: Iterable[Detections], shifts: Sequence[Shift], frame_rate: float, frames: Sequence[int]
