@@ -11,7 +11,17 @@ import torch
 
 import benchmarks
 
-_HELPERS = {"__main__", "commands", "footage", "mog2_bytetrack", "month_footage", "schedule", "timing", "watch_footage"}
+_HELPERS = {
+    "__main__",
+    "commands",
+    "footage",
+    "mog2_bytetrack",
+    "month_footage",
+    "schedule",
+    "timing",
+    "watch_footage",
+    "yolo_peer",
+}
 # These run as python -m benchmarks.NAME.
 _HELPERS |= {"camera_only", "gate_cost", "gate_sharing", "watch"}
 _HELPERS |= {"doc_pictures", "readme_film", "stage_figure", "training_film"}

@@ -46,7 +46,7 @@ class SteadyRegions:
     """Its usual area in the map of the change, which has half the working resolution. Specks are smaller."""
     min_seconds: float = 0.5
     """The duration of the track."""
-    min_travel: float = 5.0
+    min_travel: float = 4.4
     """The distance between the ends of the track, in sides of a square of that area."""
 
     def tracks(
