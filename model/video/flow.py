@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
-from itertools import pairwise
 from statistics import median
 from typing import Literal
 
@@ -193,9 +192,9 @@ class ChunkFlow:
 
     def extend(self, flows: Sequence[FlowByGap], images: Sequence[Image] = ()) -> None:
         """Append the flow of the next frames, and test it on the first pair of their ``images``."""
-        for pair, by_gap in zip(pairwise(images), flows, strict=False):
+        for index, by_gap in zip(range(len(images) - 1), flows, strict=False):
             if (forward := by_gap.get(1)) is not None:
-                self._unexplained.append(_unexplained_change(*pair, forward))
+                self._unexplained.append(_unexplained_change(images[index:], forward))
                 break
         forwards = self.by_gap[1]
         backwards = self.by_gap[-1]
@@ -283,18 +282,25 @@ def flow_fails(images: Sequence[Image], estimator: OpticalFlowEstimator | None, 
     """Return what ``ChunkFlow.fails`` would, from a few pairs of consecutive frames at the smaller size."""
     flow = ChunkFlow()
     for index in evenly_spaced(len(images) - 1)[1::3]:
-        for batch in batches_with_flow(images[index : index + 2], estimator, config.for_static_camera(), stride=2):
-            flow.extend(batch.flows, batch.images)
+        batch = next(batches_with_flow(images[index : index + 2], estimator, config.for_static_camera(), stride=2))
+        flow.extend(batch.flows, images[index:])
     return flow.fails
 
 
-def _unexplained_change(image: Image, following: Image, flow: Float[Tensor, "2 h w"]) -> float:
-    """Return the area that differs between two frames after warping by ``flow``, as a fraction of that before."""
-    image = downscale(image, _TEST_SIDE_PX)
-    following = match_exposure(downscale(following, _TEST_SIDE_PX), image)
+def _unexplained_change(images: Sequence[Image], flow: Float[Tensor, "2 h w"]) -> float:
+    """Return the area that differs between the first two frames after warping by ``flow``, as a fraction of before.
+
+    It is 0 if three frames change over three times as much as one. That is smooth motion, such as that of waves, which
+    no flow explains either; between stills, the change has already saturated.
+    """
+    image = downscale(images[0], _TEST_SIDE_PX)
+    following, *later = (match_exposure(downscale(each, _TEST_SIDE_PX), image) for each in images[1:4:2])
+    changed = _changed_area(image, following)
+    if later and _changed_area(image, later[0]) > 3 * changed:
+        return 0.0
     small_flow = resize_flow(flow.float().cpu(), (image.shape[0], image.shape[1]), "area")
     warped = warp(as_tensor(following)[None].float(), small_flow[None])[0].to(torch.uint8).permute(1, 2, 0)
-    return _changed_area(image, warped.contiguous().numpy()) / (_changed_area(image, following) + _NOISE_FRACTION)
+    return _changed_area(image, warped.contiguous().numpy()) / (changed + _NOISE_FRACTION)
 
 
 def _changed_area(first: Image, second: Image) -> float:

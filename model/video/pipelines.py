@@ -148,10 +148,8 @@ class Default(FromMotion):
         steps = list(self._seed_steps(facts))
         is_proposed = any(isinstance(step, AddProposedObjects) for step in steps)
         prior = self.objectness
-        if facts.is_sampled:
-            is_coarse = facts.is_clear or facts.is_long  # in a long chunk, every sample is a keyframe
-            num_patches = prior.num_patches // 2 if is_coarse else prior.num_patches
-            prior = replace(prior, keyframe_seconds=2 * prior.keyframe_seconds, num_patches=num_patches)
+        if facts.is_sampled and (facts.is_clear or facts.is_long):  # in a long chunk, every sample is a keyframe
+            prior = replace(prior, num_patches=prior.num_patches // 2)
         steps.append(
             CompleteByAppearance(
                 prior=prior,
@@ -210,7 +208,7 @@ class Default(FromMotion):
             return _sparser(self._model_proposals(facts), 2 if is_long_static else 1)
         if facts.is_sampled and not (facts.is_long or facts.has_memory):
             return None
-        return _sparser(self.proposals, 4 if is_long_static else 1)
+        return _sparser(self.proposals, 4 if is_long_static else 2)
 
     @property
     def _sampled_from_seconds(self) -> float:

@@ -87,7 +87,7 @@ class ObjectnessPrior:
     bundled one of the default training, or a user's model of the method ``things``.
     """
 
-    keyframe_seconds: float = 0.25
+    keyframe_seconds: float = 0.5
     """Time between keyframes. Every frame of a burst or a time lapse is one."""
     min_keyframes: int = 14
     """A short chunk of a moving camera gets about this many keyframes, by a shorter interval."""

@@ -11,9 +11,11 @@ import torch
 
 import gwm
 from model.optical_flow.dis import DisEstimator
-from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow
+from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow, flow_fails
 from model.video.steps.seeds import changed_objects
 from tasks.base.options import ObjectOptions
+from tasks.footage import discover
+from tasks.prediction import footage_clip
 from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.shared import SHARED, shared_or_skip
@@ -43,6 +45,14 @@ def test_the_images_tell_stills_from_video(positions, expected):
     for batch in batches_with_flow(animal_at(positions)[0], DisEstimator("light"), FlowConfig()):
         flow.extend(batch.flows, batch.images)
     assert flow.fails == expected
+
+
+@pytest.mark.shared
+def test_waves_are_no_stills():
+    clip = footage_clip(discover([str(shared_or_skip(SHARED / "cases/80_on_water/duck.mp4"))]).items[0])
+    frames = [frame.image for frame in clip.read(None)]
+    assert not flow_fails(frames, DisEstimator(), FlowConfig())
+    assert flow_fails(frames[::6], DisEstimator(), FlowConfig())
 
 
 def test_an_object_that_is_the_same_in_all_stills_is_dropped():
