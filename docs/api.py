@@ -8,14 +8,12 @@ import re
 import runpy
 import textwrap
 from collections.abc import Iterator
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import gwm
 
 PAGE = Path(__file__).with_suffix(".md")
-_FACTORY = re.compile(r"^field\(default_factory=(?:lambda: (.*)|(.*))\)$")
 
 
 def pages() -> dict[Path, str]:
@@ -43,10 +41,8 @@ def _describe(member: Any) -> Iterator[str]:
     yield f"## {node.name}"
     if isinstance(node, ast.FunctionDef):
         yield f"`{_signature(node)}`"
-    yield _markdown(ast.get_docstring(node))
+    yield _with_types(_markdown(ast.get_docstring(node)), node)
     if isinstance(node, ast.ClassDef):
-        if rows := list(_field_rows(node)):
-            yield "\n".join(["| field | type | default | meaning |", "|---|---|---|---|", *rows])
         for method in node.body:
             if isinstance(method, ast.FunctionDef) and method.name[0] != "_":
                 yield f"**`{_signature(method)}`**"
@@ -60,16 +56,12 @@ def _signature(node: ast.FunctionDef) -> str:
     return f"{node.name}({re.sub(r'^(self|cls)(, )?', '', ast.unparse(node.args))}) -> {returns}"
 
 
-def _field_rows(node: ast.ClassDef) -> Iterator[str]:
-    for field, following in pairwise([*node.body, None]):
-        if not isinstance(field, ast.AnnAssign) or ast.unparse(field.target).startswith("_"):
-            continue
-        if not (kind := ast.unparse(field.annotation)).startswith("ClassVar"):
-            default = ast.unparse(field.value) if field.value else ""
-            default = _FACTORY.sub(lambda match: match[1] or f"{match[2]}()", default)
-            text = ast.literal_eval(following.value) if isinstance(following, ast.Expr) else ""
-            cells = [f"`{ast.unparse(field.target)}`", f"`{kind}`", default and f"`{default}`", _markdown(text)]
-            yield "| " + " | ".join(" ".join(cell.split()).replace("|", r"\|") for cell in cells) + " |"
+def _with_types(text: str, node: ast.FunctionDef | ast.ClassDef) -> str:
+    """Add the annotation of each field to its entry under ``Attributes``."""
+    for field in (each for each in node.body if isinstance(each, ast.AnnAssign)):
+        name = ast.unparse(field.target)
+        text = text.replace(f"\n- {name}: ", f"\n- {name} (`{ast.unparse(field.annotation)}`): ")
+    return text
 
 
 def _markdown(docstring: str | None) -> str:

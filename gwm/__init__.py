@@ -119,9 +119,6 @@ def segment(
             find smaller objects, and take longer. None lets the pipeline or the model decide.
         only: Keep only these kinds of objects. It needs a model that has learned kinds from labels.
 
-    Returns:
-        The segmented clip, with its masks, objects and files.
-
     Raises:
         InputError: If an argument is invalid, or the path holds no clip or more than one.
         GwmError: If ``out`` is not writable, or the model or the pretrained weights cannot be loaded.
@@ -150,7 +147,7 @@ def load_dataset(uri: str | Path, version: int | None = None, masks: str | None 
         frame["image"], frame["flow"][1], frame["mask"]
     ```
 
-    Each frame is a dictionary:
+    The sequence can be pickled. Each frame is a dictionary:
 
     - ``clip`` and ``frame`` are the name of the clip and the index of the frame in it.
     - ``image`` is RGB, ``uint8 [3, h, w]``, and ``size`` is its height and width.
@@ -168,9 +165,6 @@ def load_dataset(uri: str | Path, version: int | None = None, masks: str | None 
         version: The version to open; None opens the latest.
         masks: The method whose predictions fill ``objects``, as ``gwm show`` lists it, such as ``models:/birds``. None
             takes the most recent predictions of each clip.
-
-    Returns:
-        A map-style dataset over all frames. It can be pickled.
 
     Raises:
         InputError: If an argument has the wrong type.
@@ -201,7 +195,7 @@ def watch(
     certificate: str | Path | None = None,
     only: str | Sequence[str] = (),
 ) -> Generator[Event, None, None]:
-    """Watch fixed cameras or scan their recordings, and yield the same events as the command ``gwm watch``.
+    """Watch fixed cameras or scan their recordings, and yield each event of ``gwm watch`` when it has ended.
 
     ```python
     for event in gwm.watch("rtsp://gate.local/stream", out="watch"):
@@ -226,9 +220,6 @@ def watch(
         certificate: A PEM file with the TLS certificate of the camera at a URL, or of its authority. With None, one of
             the system's authorities must have issued it.
         only: Yield only the events of these kinds of objects. It needs a model that has learned kinds from labels.
-
-    Returns:
-        An iterator over the events, each when it has ended.
 
     Raises:
         InputError: If an argument or the YAML file is invalid, or a path holds no video.

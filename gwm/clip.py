@@ -60,13 +60,9 @@ class ClipObject:
         return [frame for frame in self._span if self.masks[frame].any()]
 
     def box(self, frame: int) -> tuple[int, int, int, int] | None:
-        """Return the object's bounding box in one frame.
+        """Return ``(left, top, width, height)`` in pixels, as in COCO; None if the object is not visible in the frame.
 
-        Args:
-            frame: Index of the frame; negative values count from the end.
-
-        Returns:
-            ``(left, top, width, height)`` in pixels, as in COCO, or None if the object is not visible in that frame.
+        A negative index counts from the end.
         """
         rows, columns = np.nonzero(self.masks[frame])
         if not len(rows):
@@ -157,17 +153,7 @@ class Clip:
                 yield frame.image
 
     def save(self, folder: str | Path) -> Path:
-        """Copy the overlay, the masks, the page and all other files of the result into a new folder.
-
-        Args:
-            folder: A local folder that does not exist yet.
-
-        Returns:
-            The path of that folder.
-
-        Raises:
-            FileExistsError: If the folder exists.
-        """
+        """Copy all files of the result into a new local folder, and return it. Raises FileExistsError if it exists."""
         return Path(shutil.copytree(self._folder, folder))
 
     def _repr_html_(self) -> str:

@@ -141,19 +141,8 @@ class Predictor:
     ) -> Predictor:
         """Load a preset or a trained model. Pretrained weights are downloaded on first use.
 
-        Args:
-            name: ``"default"``, ``"quick"``, the bundled model ``"realtime"``, or a trained model:
-                ``models:/NAME@alias``, ``models:/NAME/3``, ``runs:/ID`` or a folder. An alias is resolved now. A folder
-                with the name of a preset needs a ``Path`` or ``./``.
-            quick: Use the faster preset, also with a model of the training preset ``things``.
-            resting: Also segment stationary objects, such as people and animals that do not move.
-            subject: Segment only the main subject of each shot, as one object.
-            sam2: Let SAM 2 track the objects: more accurate and slower, but not label-free.
-            max_pixels: As in `segment`.
-
-        Raises:
-            InputError: If an argument is invalid, or a flag does not apply to the model.
-            GwmError: If the model or the pretrained weights cannot be loaded.
+        ``name`` is ``"default"``, ``"quick"``, or any ``model`` of `segment`; an alias is resolved now. A folder with
+        the name of a preset needs a ``Path`` or ``./``. The other arguments and the errors are those of `segment`.
         """
         from gwm import arguments as check
 
@@ -196,16 +185,7 @@ class Predictor:
 
         The pipeline looks at a whole shot before it yields the shot's first frame, and all frames are held in memory;
         for live input use `stream`. Warnings go to the logger ``gwm``.
-
-        Args:
-            frames: The RGB frames of one clip, in any form that `segment` takes from memory.
-            fps: Their frame rate; None means 24.
-            min_size: Drop objects that cover less than this fraction of the frame. None means 0.0002.
-            min_seconds: Drop objects that are visible for less than this many seconds. None means 0.25.
-            only: Keep only these kinds of objects.
-
-        Raises:
-            InputError: If an argument or a frame is invalid.
+        The arguments are those of `segment`; an invalid one, or an invalid frame, raises InputError.
         """
         from gwm import arguments as check
         from tasks.base.options import ObjectOptions

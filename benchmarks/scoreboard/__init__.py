@@ -31,7 +31,7 @@ from tasks.base.settings import Settings
 from tests.shared import SHARED
 
 _PAGE = ROOT / "docs/results.md"
-_UNDOCUMENTED = ("fly-overs", "moving-targets", "davis-150", "davis-train", "davis-objects")
+_UNDOCUMENTED = ("fly-overs", "davis-150", "davis-train", "davis-objects")
 _FLAGS = ("quick", "resting", "subject", "sam2")
 
 

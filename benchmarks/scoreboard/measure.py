@@ -19,8 +19,8 @@ from tasks.segmentation.objects import read_clip_ids
 PRODUCT = "gwm"
 GSOC = "GSOC"
 SETS_WITH_PEERS = (
-    *("fixed-cameras", "nothing-moves", "underwater", "underwater-empty"),
-    *("sky", "sky-thermal", "congestion", "tracks", "crowds", "long-recordings"),
+    *("fixed-cameras", "nothing-moves", "underwater", "underwater-empty", "sky", "sky-thermal", "congestion"),
+    *("mice", "robots", "microscopy", "tracks", "crowds", "long-recordings"),
 )
 """Background subtraction needs a static camera."""
 

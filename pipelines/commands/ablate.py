@@ -194,8 +194,8 @@ def fine_tune(
 ) -> None:
     """Fine-tune a model's segmentation network on PASCAL VOC2012 and print its mIoU (AMD, Table 2).
 
-    This is the only command that trains with labels. It produces a score and leaves the original model unchanged. The
-    same command resumes an interrupted run.
+    It trains with labels, produces a score, and leaves the original model unchanged. The same command resumes an
+    interrupted run.
     """
     from pipelines.runtime.environment import load_settings
     from pipelines.runtime.progress import ConsoleProgress

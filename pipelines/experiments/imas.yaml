@@ -1,7 +1,6 @@
 # IMAS / RCF, first stage, on DAVIS2016: RCF's released configuration.
 # Command:  gwm train --experiment imas --dataset URI   (ingest with --estimator raft-large --gaps 1,-1 first)
-# Weights:  DenseCL, downloaded from MMSelfSup. To start from the authors' file instead, import it first:
-#           gwm import-checkpoint densecl_r50_imagenet_200ep.pth
+# Weights:  DenseCL, downloaded from MMSelfSup. To start from the authors' file instead, see docs/models.md
 # Hardware: two GPUs in the released code
 # Time:     not measured
 # Expected: papers: J 76.1 (IMAS) and 78.9 (RCF) on DAVIS2016, average over all frames; not reproduced here yet
