@@ -225,6 +225,6 @@ def test_the_summary_has_the_best_peer_also_where_lower_is_better() -> None:
 
     rows = [*with_peers("davis", "J"), *with_peers("nothing-moves", "frames with a mask")]
     assert tables.summary_table(rows).splitlines()[2:] == [
-        "| `nothing-moves` (1) | frames with a mask | 50.0 | | 50.0 | 20.0 | 100 |",
-        "| `davis` (1) | J | 50.0 | | 50.0 | 70.0 | 100 |",
+        "| `nothing-moves` (1) | frames with a mask | 50.0 | | 50.0 | 20.0 |",
+        "| `davis` (1) | J | 50.0 | | 50.0 | 70.0 |",
     ]

@@ -40,7 +40,7 @@ def accuracy_table(rows: Sequence[Row]) -> str:
 
 
 def summary_table(rows: Sequence[Row]) -> str:
-    """Return a line per set: its first measure by half, the score of the best peer, and the CPU time per frame."""
+    """Return a line per set: its first measure by half, and the score of the best peer."""
     lines = []
     for name in SOURCES:
         if not (ours := _select(rows, name)):
@@ -50,8 +50,8 @@ def summary_table(rows: Sequence[Row]) -> str:
         peers = [value for peer in methods if (value := _mean(_select(rows, name, peer), measure)) is not None]
         best = (min if measure == FALSE_ALARMS else max)(peers, default=None)
         scores = map(_text, (*_by_half(ours, measure), best))
-        lines.append([f"`{name}` ({len(ours)})", measure, *scores, _cpu_text(ours)])
-    return _table(["set (clips)", "measure", *_PARTS, "best peer", "CPU ms per frame"], lines)
+        lines.append([f"`{name}` ({len(ours)})", measure, *scores])
+    return _table(["set (clips)", "measure", *_PARTS, "best peer"], lines)
 
 
 def alterations_table(rows: Sequence[Row]) -> str:

@@ -123,7 +123,8 @@ class Stream(PacedStream):
         self._pacer.observe(mask, found.camera_px)
         detections = detect(small, mask, self._instances, self._config.tracker.min_area, cells=found.cells)
         detections = self._tracker.without_splits(detections)
-        regions = detections.divide(self._tracker.update(detections, found.step or found.shift_px, seconds))
+        boxes = self._tracker.update(detections, found.step or found.shift_px, seconds, jumps=not found.is_unreliable)
+        regions = detections.divide(boxes)
         tracks = {track.number: track for track in self._tracker.tracks}
         known = self._id_of_track = {n: self._id_of_track[n] for n in tracks.keys() & self._id_of_track.keys()}
         confidence = {n: float(found.probability[each.box][each.mask].mean()) for n, each in regions.items()}

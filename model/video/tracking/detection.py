@@ -30,7 +30,7 @@ _MIRRORED_POWER = 0.42  # raises the scores, because the mean of two heat maps h
 
 # The atlas scales a group by its height, so it shrinks the members of a deep crowd until it cannot tell them apart.
 # A group is such a crowd if it has so many centres, with such a score and such a longer side.
-_CROWD_OBJECTS = 8
+CROWD_OBJECTS = 8
 _CENTRE_SCORE = 0.4
 _MAX_SIDE_PX = 64
 
@@ -109,7 +109,7 @@ def detect(
     scores = np.zeros(0)
     voted = dict[Region, np.ndarray]()
     if groups and cells is not None:
-        boxes, scores, voted = _read_cells(cells, list(groups), 0 if network is None else _CROWD_OBJECTS)
+        boxes, scores, voted = _read_cells(cells, list(groups), 0 if network is None else CROWD_OBJECTS)
     if network is not None and (rest := [group for group in groups if group not in voted]):
         more_boxes, more_scores, votes_by_tile = _run(
             network, [Tile.of(image, group, network.zoom) for group in rest], adds_mirror=adds_mirror

@@ -15,7 +15,7 @@ from jaxtyping import Bool, Float
 
 from model.masks.boxes import Box, box_areas, box_iou, boxes_of, intersections, translation, union
 from model.video.registration import Shift, shift_at
-from model.video.tracking.detection import Detections
+from model.video.tracking.detection import CROWD_OBJECTS, Detections
 from model.video.tracking.identities import assign
 
 # The filter: standard deviations, and how it adapts.
@@ -184,10 +184,10 @@ def _is_cut(box: Box, size: tuple[int, ...]) -> Bool[np.ndarray, " 2"]:
 
 
 def _joined(found: Detections, box: Box) -> Detections:
-    """Replace the detections within a box by the box itself, unless two of them are sure."""
+    """Replace the detections within a box by the box itself, unless two of them are sure, or they are a crowd."""
     is_part = intersections(found.boxes, box[None])[:, 0] > _INSIDE * box_areas(found.boxes)
     scores = found.scores[is_part]
-    if len(scores) < 2 or np.count_nonzero(scores > _SURE_SCORE) > 1:
+    if not 2 <= len(scores) < CROWD_OBJECTS or np.count_nonzero(scores > _SURE_SCORE) > 1:
         return found
     return replace(
         found,
@@ -227,10 +227,11 @@ class Tracker:
                 found = _joined(found, box)
         return found
 
-    def update(self, found: Detections, shift_px: Shift, seconds: float) -> dict[int, Box]:
+    def update(self, found: Detections, shift_px: Shift, seconds: float, *, jumps: bool = True) -> dict[int, Box]:
         """Return the boxes of the objects in the next frame, by track number.
 
-        The frame comes ``seconds`` after the last one, and the camera has moved it by ``shift_px``.
+        The frame comes ``seconds`` after the last one, and the camera has moved it by ``shift_px``. Pass
+        ``jumps=False`` where parallax causes specks, which a jumping track would link into objects.
         """
         for track in self.tracks:
             track.predict(np.tile(shift_at((track.box[:2] + track.box[2:]) / 2, shift_px), 2), seconds)
@@ -238,7 +239,8 @@ class Tracker:
             ratios, errors, is_cut = self._likelihoods(found)
             for row, column in assign(ratios).items():
                 self.tracks[row].correct(found, column, errors[row, column], is_cut=bool(is_cut[row, column]))
-            self._follow_jumps(found)
+            if jumps:
+                self._follow_jumps(found)
         self.tracks = [track for track in self.tracks if self._lives(track, found.size, seconds)]
         return self._explain(found, seconds) if found.parts else {}
 

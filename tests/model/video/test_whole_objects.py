@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
 
 import numpy as np
 import pytest
@@ -42,26 +43,31 @@ def test_a_single_object_splits_only_if_it_grows_or_the_detector_is_sure(right, 
     tracker = Tracker(TrackerConfig())
     for _ in range(5):
         tracker.update(detect(IMAGE, mask_of((50, 50, 100, 90)), None, 0.0), np.zeros(2), 0.1)
-    assert len(tracker.without_splits(in_halves((50, 50, right, 90), score)).boxes) == count
+    assert len(tracker.without_splits(in_parts((50, 50, right, 90), score)).boxes) == count
 
 
 @pytest.mark.parametrize(("bottom", "count"), [(90, 1), (110, 2)], ids=["enters", "another one beside it"])
 def test_an_object_that_enters_may_grow_only_away_from_the_border(bottom, count):
     tracker = Tracker(TrackerConfig())
     tracker.update(detect(IMAGE, mask_of((0, 50, 20, 90)), None, 0.0), np.zeros(2), 0.1)
-    assert len(tracker.without_splits(in_halves((0, 50, 90, bottom), 0.6)).boxes) == count
+    assert len(tracker.without_splits(in_parts((0, 50, 90, bottom), 0.6)).boxes) == count
 
 
-def in_halves(box, score):
-    """Return two detections on one component."""
+def test_a_crowd_that_enters_is_not_joined():
+    tracker = Tracker(TrackerConfig())
+    tracker.update(detect(IMAGE, mask_of((0, 50, 20, 90)), None, 0.0), np.zeros(2), 0.1)
+    assert len(tracker.without_splits(in_parts((0, 50, 160, 90), 0.6, count=8)).boxes) == 8
+
+
+def in_parts(box, score, count=2):
+    """Return detections side by side on one component."""
     left, top, right, bottom = box
-    middle = (left + right) / 2
     whole = detect(IMAGE, mask_of(box), None, 0.0)
     return replace(
         whole,
-        boxes=np.array([[left, top, middle, bottom], [middle, top, right, bottom]]),
-        scores=np.full(2, score),
-        appearances=whole.appearances.repeat(2, 0),
+        boxes=np.array([[start, top, stop, bottom] for start, stop in pairwise(np.linspace(left, right, count + 1))]),
+        scores=np.full(count, score),
+        appearances=whole.appearances.repeat(count, 0),
         votes={part: (part, np.zeros((1, 1, 4))) for part in whole.parts},
     )
 
