@@ -9,7 +9,6 @@ from typing import Any
 from model.errors import InputError
 from model.video.chunk import Pipeline
 from model.video.cues.colour import ColourSelfTraining
-from model.video.cues.objectness import ObjectnessPrior
 from model.video.cues.subject import SubjectSelection
 from model.video.cues.trained import TrainedCue
 from model.video.detection import Detection
@@ -113,10 +112,8 @@ _QUICK: dict[str, Any] = {
     "flow": replace(_FLOW, estimator="dis-light", static_max_frame_rate=18.0),
     "refinement": _COARSE,
 }
-_FEWER_KEYFRAMES = ObjectnessPrior(min_keyframes=1)
 _QUICK_CUE: dict[str, Any] = {
     **_QUICK,
-    "objectness": _FEWER_KEYFRAMES,
     "cue": TrainedCue(interval_seconds=0.25),
     "model_proposals": replace(Guided().model_proposals, keyframe_seconds=0.5, num_patches=720),
 }
@@ -127,13 +124,13 @@ DEFAULT = PredictorConfig(name="default", pipeline=Default(**_FULL))
 SUBJECT = DEFAULT.for_subject()
 """``--subject``: only the main subject."""
 
-QUICK = PredictorConfig(name="quick", pipeline=Default(**_QUICK, objectness=_FEWER_KEYFRAMES))
-"""``--quick``: cheaper optical flow, fewer keyframes and a coarser refinement."""
+QUICK = PredictorConfig(name="quick", pipeline=Default(**_QUICK))
+"""``--quick``: cheaper optical flow and a coarser refinement."""
 
 DEFAULT_RESTING = PredictorConfig(name="default-resting", pipeline=Resting(**_FULL))
 """``--resting``: also segments what never moves."""
 
-QUICK_RESTING = PredictorConfig(name="quick-resting", pipeline=Resting(**_QUICK, objectness=_FEWER_KEYFRAMES))
+QUICK_RESTING = PredictorConfig(name="quick-resting", pipeline=Resting(**_QUICK))
 """Both options."""
 
 GUIDED = PredictorConfig(name="guided", pipeline=Guided(**_FULL))
