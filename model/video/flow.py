@@ -290,8 +290,8 @@ def flow_fails(images: Sequence[Image], estimator: OpticalFlowEstimator | None, 
 def _unexplained_change(images: Sequence[Image], flow: Float[Tensor, "2 h w"]) -> float:
     """Return the area that differs between the first two frames after warping by ``flow``, as a fraction of before.
 
-    It is 0 if three frames change over three times as much as one. That is smooth motion, such as that of waves, which
-    no flow explains either; between stills, the change has already saturated.
+    It is 0 if the changed area more than triples from the next frame to the third. That marks video, also of waves,
+    which optical flow cannot explain either. Stills already differ almost fully from the next frame.
     """
     image = downscale(images[0], _TEST_SIDE_PX)
     following, *later = (match_exposure(downscale(each, _TEST_SIDE_PX), image) for each in images[1:4:2])
