@@ -61,9 +61,8 @@ class ObjectScores(NamedTuple):
     num_matched: float
     num_true: float
     """The credit for the matched boxes."""
-    num_fragments: float
     num_split: float
-    """Objects that hold a fragment."""
+    """Objects that hold a fragment. Each counts as one false box, since many fragments more likely make up a group."""
     num_clutter: float
 
     @property
@@ -83,7 +82,7 @@ class ObjectScores(NamedTuple):
 
     @property
     def _num_judged(self) -> float:
-        return self.num_matched + self.num_fragments + self.num_clutter
+        return self.num_matched + self.num_split + self.num_clutter
 
 
 class ObjectScoring:
@@ -195,7 +194,6 @@ def _count(boxes: Boxes, is_far: Bool[np.ndarray, " n"], objects: Boxes, changed
         num_boxes=len(boxes),
         num_matched=len(matches),
         num_true=sum(min(1.0, iou[pair] / _MIN_IOU) for pair in matches.items()),
-        num_fragments=int(np.count_nonzero(holders >= 0)),
         num_split=len(set(holders) - {-1}),
         num_clutter=np.where(is_far, 1.0, _NEARBY_CLUTTER)[is_false][holders < 0].sum(),
     )

@@ -86,6 +86,14 @@ def test_a_split_object_is_no_clutter(scoring):
     assert (split.num_split, split.num_clutter, whole.num_split) == (3, 0, 0)
 
 
+def test_an_object_in_many_pieces_counts_as_one_false_box(scoring):
+    bands = np.arange(SIZE[0], dtype=np.uint16)[:, None] // 16
+    sliced = {frame: each + (each == 2) * bands for frame, each in TEACHER.items()}
+    own, _ = scoring.scores(sliced, TEACHER)
+    assert own.num_boxes >= 3 * 4
+    assert own.precision == pytest.approx(2 / 3)
+
+
 def test_the_change_around_a_tiny_object_decides_its_size_and_not_the_teacher(scoring):
     full = model(SMALL)
     tight = {frame: cv2.erode(ids, np.ones((5, 5), np.uint8)) for frame, ids in full.items()}
