@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 
 import cv2
 import numpy as np
@@ -21,6 +21,7 @@ from model.masks.soft import resize_mask, roi_slices
 from model.metrics.quality import Masks, QualityCues, RoiFeatures, agreement, mask_quality
 from model.optical_flow.dis import DisEstimator
 from model.types import CLEAR_CHANGE
+from model.video.cache import MeasurementCache, cached
 from model.video.cues.trained import rois_around
 from tasks.dataset.windows import spread
 from tasks.promotion.evidence import MaskMeasures, MeasuredClip
@@ -136,10 +137,14 @@ def score_masks(masks: Masks, cues: QualityCues) -> float:
 
 
 class CueExtractor:
-    """Holds the motion network, and DINOv2 if ``with_features``."""
+    """Holds the motion network, and DINOv2 if ``with_features``.
+
+    A retraining scores the same frames in up to three comparisons, so it keeps their outputs: 5 MB per excerpt.
+    """
 
     def __init__(self, device: str = "cpu", *, with_features: bool = True) -> None:
         self._device = device
+        self._cache = MeasurementCache()
         self._flow = DisEstimator()
         self._motion = load_motion_model(device).method
         self._backbone = load_model(str(GWM_MODEL), device=device).method if with_features else None
@@ -164,20 +169,29 @@ class CueExtractor:
         if self._backbone is not None:
             for frame in spread(np.flatnonzero(subject.any((1, 2))).tolist(), _NUM_WITH_FEATURES):
                 crop = images[frame][roi_slices(images[frame].shape, rois[frame])]
-                found = self._backbone.segment(_channels_first(crop)[None]).features
-                assert found is not None
-                features.append(RoiFeatures(frame=frame, roi=rois[frame], features=found[0].cpu()))
+                found = cached(self._cache, ("features", crop), partial(self._features, crop))
+                features.append(RoiFeatures(frame=frame, roi=rois[frame], features=found))
         small = [downscale(image, _SIDE_PX) for image in images]
         return QualityCues(images=small, moving=moving, objects=labels | moving, features=features)
 
+    def _features(self, crop: Image) -> Float[Tensor, "c rows columns"]:
+        assert self._backbone is not None
+        found = self._backbone.segment(_channels_first(crop)[None]).features
+        assert found is not None
+        return found[0].cpu()
+
     def _flowing(self, images: Sequence[Image], size: tuple[int, ...]) -> Mask:
         """Return what moves in the first image, on average over its optical flow to the others."""
+        soft = cached(self._cache, ("motion", images), partial(self._motion_probability, images))
+        mask = (resize_mask(soft, size) > 0.5).numpy()
+        return mask if mask.mean() >= MIN_AREA else np.zeros_like(mask)
+
+    def _motion_probability(self, images: Sequence[Image]) -> Float[Tensor, "h w"]:
         first, *others = (_channels_first(downscale(image, _SIDE_PX)) for image in images)
         flows = self._flow.flow([(self._flow.encode(first), self._flow.encode(other)) for other in others])
         batch = first.expand(len(others), -1, -1, -1).to(self._device)
-        soft = self._motion.segment(batch, torch.stack(list(flows)).to(self._device)).probabilities[:, 1].mean(0)
-        mask = (resize_mask(soft.cpu(), size) > 0.5).numpy()
-        return mask if mask.mean() >= MIN_AREA else np.zeros_like(mask)
+        found = self._motion.segment(batch, torch.stack(list(flows)).to(self._device))
+        return found.probabilities[:, 1].mean(0).cpu()
 
 
 def _moving(flowing: Mask, change: Float[np.ndarray, "_h _w"]) -> Mask:
