@@ -82,8 +82,9 @@ class ConsoleProgress:
         return f"{self._description}: {amount} {note}".rstrip()
 
     def _write_line(self) -> None:
-        sys.stderr.write(f"{self._line()}\n")
-        sys.stderr.flush()
+        with suppress(BrokenPipeError):  # it would replace the SystemExit of a signal, and the task would be retried
+            sys.stderr.write(f"{self._line()}\n")
+            sys.stderr.flush()
         self._last_line = time.monotonic()
 
 

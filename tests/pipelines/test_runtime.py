@@ -131,6 +131,16 @@ def test_a_pipe_gets_a_line_now_and_then(capsys: pytest.CaptureFixture[str], mon
     assert lines == [f"ingest: {done}/40 clip {done}" for done in (10, 20, 30, 40, 40)]
 
 
+def test_a_closed_pipe_does_not_replace_the_exit_after_a_signal(monkeypatch: pytest.MonkeyPatch) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    monkeypatch.setattr(sys, "stderr", SimpleNamespace(isatty=bool, write=lambda line: os.write(writer, line.encode())))
+    with pytest.raises(SystemExit), ConsoleProgress("train") as progress:
+        progress(1, 2)
+        sys.exit(143)
+    os.close(writer)
+
+
 def test_parts_of_a_hundred_are_told_in_percent(capsys: pytest.CaptureFixture[str]) -> None:
     with ConsoleProgress("segment") as progress:
         progress(78, 100, "holiday: writing")
