@@ -86,7 +86,7 @@ class MemoryFootage:
             assert isinstance(stream, av.VideoStream)
             stream.width = width
             stream.height = height
-            stream.pix_fmt = "gbrap" if channels == 4 else "gbrp"
+            stream.pix_fmt = "bgra" if channels == 4 else "rgb24"  # faster than the planar formats
             for pixels in chain(self._first, self._rest):
                 frame = av.VideoFrame.from_ndarray(pixels, format="rgba" if channels == 4 else "rgb24")
                 container.mux(stream.encode(frame))
