@@ -138,7 +138,7 @@ class MotionSegmentation:
 
         with prefetched(batches_with_flow(images, networks.flow_estimator, config, stride)) as batches:
             for batch, part, segmentation in on_device(segment, batches, networks.device):
-                flow.extend(batch.flows, batch.images)
+                flow.extend(batch.flows, batch.images if stride == 1 else ())  # a larger stride has passed that test
                 if segmentation is not None:
                     observer.on_batch(part, segmentation)
                     masks.extend(segmentation.probabilities[:, 1].to("cpu", copy=True))

@@ -11,11 +11,15 @@ import torch
 
 import gwm
 from model.optical_flow.dis import DisEstimator
+from model.video.camera import CameraMotion
+from model.video.chunk import Networks, Observer
+from model.video.cues.motion import MotionSegmentation
 from model.video.flow import ChunkFlow, FlowConfig, batches_with_flow, flow_fails
 from model.video.steps.seeds import changed_objects
 from tasks.base.options import ObjectOptions
 from tasks.footage import discover
 from tasks.prediction import footage_clip
+from tasks.registry import load_motion_model
 from tasks.segmentation.runs.segment import segment
 from tasks.visualisation.video import VideoWriter
 from tests.shared import SHARED, shared_or_skip
@@ -45,6 +49,17 @@ def test_the_images_tell_stills_from_video(positions, expected):
     for batch in batches_with_flow(animal_at(positions)[0], DisEstimator("light"), FlowConfig()):
         flow.extend(batch.flows, batch.images)
     assert flow.fails == expected
+
+
+@pytest.mark.slow
+def test_footage_that_gets_sparse_flow_is_no_time_lapse(monkeypatch):
+    monkeypatch.setattr("model.video.cues.motion.flow_fails", lambda *_: False)  # the two tests can disagree
+    frames, _ = animal_at(jumps(16))
+    networks = Networks(segmenter=load_motion_model().method, flow_estimator=DisEstimator("light"))
+    camera = CameraMotion.moving(frames)
+    flow, _ = MotionSegmentation().segment(frames, 24.0, camera, FlowConfig(max_frame_rate=8.0), networks, Observer())
+    assert not all(flow.is_computed)
+    assert not flow.fails
 
 
 @pytest.mark.shared
