@@ -2,7 +2,8 @@
 
 No model is trusted to be complete. The reference is pooled, as in the evaluation of search engines: it holds the
 teacher's objects, and those of either compared model that travel and lie on change. A model's parts replace a whole
-only where they move apart. Any other box is false, as a fragment of an object or as clutter.
+only where they move apart. Parts that are as large as the objects beside them may be a group that barely moves, and
+count neither way. Any other box is false, as a fragment of an object or as clutter.
 
 A few pixels decide the IoU of a tiny object, and a teacher's mask of it is often too tight. So each reference box takes
 in the change beside it, and a box that is too small or too large gets partial credit.
@@ -43,6 +44,8 @@ _NEARBY_CLUTTER = 0.5  # the weight of a false box near other objects, since it 
 _PSEUDO_COUNT = 8  # boxes; as many as one object has in the scored frames of a clip
 _INSIDE = 0.6  # of a box, for it to be a part of another
 _MIN_FRAMES = 3  # of a verified track
+_NUM_NEIGHBOURS = 3
+_SIMILAR_AREAS = (0.6, 2.0)  # of the parts of a group, relative to these neighbours; the halves of an object have 0.5
 
 # of the size of the larger of two parts
 _MIN_GAP = 0.1
@@ -187,16 +190,27 @@ def _count(boxes: Boxes, is_far: Bool[np.ndarray, " n"], objects: Boxes, changed
     matches = assign(iou * (iou >= _MIN_PARTIAL_IOU))
     is_false = np.ones(len(boxes), bool)
     is_false[list(matches)] = False
-    holders = _holders(boxes, objects)[is_false]
+    holders = _holders(boxes, objects)
+    divided = set(holders[is_false]) - {-1}
+    whole = boxes[[box for box, number in matches.items() if number not in divided]]
     return ObjectScores(
         num_frames=1,
         num_objects=len(objects),
         num_boxes=len(boxes),
         num_matched=len(matches),
         num_true=sum(min(1.0, iou[pair] / _MIN_IOU) for pair in matches.items()),
-        num_split=len(set(holders) - {-1}),
-        num_clutter=np.where(is_far, 1.0, _NEARBY_CLUTTER)[is_false][holders < 0].sum(),
+        num_split=sum(not _are_like_neighbours(boxes[holders == number], whole) for number in divided),
+        num_clutter=np.where(is_far, 1.0, _NEARBY_CLUTTER)[is_false & (holders < 0)].sum(),
     )
+
+
+def _are_like_neighbours(parts: Boxes, whole: Boxes) -> bool:
+    """Return whether the parts of an object are as large as the nearest objects that the model has found whole."""
+    if len(whole) < _NUM_NEIGHBOURS:
+        return False
+    distances = np.linalg.norm(whole.reshape(-1, 2, 2).mean(1) - parts.reshape(-1, 2).mean(0), axis=1)
+    ratio = np.median(box_areas(parts)) / np.median(box_areas(whole[np.argsort(distances)[:_NUM_NEIGHBOURS]]))
+    return bool(_SIMILAR_AREAS[0] < ratio < _SIMILAR_AREAS[1])
 
 
 def _with_change(box: Box, changed: Mask) -> Box:

@@ -94,6 +94,18 @@ def test_an_object_in_many_pieces_counts_as_one_false_box(scoring):
     assert own.precision == pytest.approx(2 / 3)
 
 
+@pytest.mark.parametrize(("width_px", "num_split"), [(40, 0), (20, 3)], ids=["two of a kind", "halves"])
+def test_parts_as_large_as_their_neighbours_may_be_a_group(scoring, width_px, num_split):
+    teacher = np.zeros(SIZE, np.uint16)
+    for number in range(3):
+        teacher[72:82, 130 + 25 * number :][:, :20] = number + 1
+    teacher[72:82, 210 : 210 + width_px] = 4
+    parted = teacher + (teacher == 4) * (np.arange(SIZE[1]) >= 210 + width_px // 2).astype(np.uint16)
+    teacher, parted = (dict.fromkeys(TEACHER, each) for each in (teacher, parted))
+    own, teachers = ObjectScoring(scoring._motion, teacher).scores(parted, teacher)
+    assert (own.num_split, own.num_clutter, teachers.f1) == (num_split, 0, 1)
+
+
 def test_the_change_around_a_tiny_object_decides_its_size_and_not_the_teacher(scoring):
     full = model(SMALL)
     tight = {frame: cv2.erode(ids, np.ones((5, 5), np.uint8)) for frame, ids in full.items()}
