@@ -28,7 +28,7 @@ _HELPERS |= {"doc_pictures", "readme_film", "stage_figure", "training_film"}
 KNOWN = sorted(module.name for module in pkgutil.iter_modules(benchmarks.__path__) if module.name not in _HELPERS)
 ONLY_BY_NAME = {
     **dict.fromkeys(
-        ("clicks", "detector", "keyframes", "labels", "long_recording", "mask_storage", "promotion", "speed"),
+        ("clicks", "detector", "fields", "keyframes", "long_recording", "mask_storage", "promotion", "speed"),
         "needs options",
     ),
     **dict.fromkeys(("cluster", "excerpts", "long_videos", "month", "new_field", "sample_first"), "takes long"),

@@ -1,9 +1,8 @@
-"""What limits a trained detector: its labels, its steps, its footage, its width, or the loader.
+"""What limits a trained detector: its steps, its footage, its width, or the loader.
 
-    python -m benchmarks detector --sets congestion,underwater --parts supervised,steps,footage,width,loader
+    python -m benchmarks detector --sets congestion,underwater --parts steps,footage,width,loader
 
-Each model is trained on a set of the scoreboard in a few core-minutes, and scored on all its frames. Only
-``supervised`` sees annotations: the given boxes of each half of the clips train the model that segments the other.
+Each model is trained on a set of the scoreboard in a few core-minutes, and scored on all its frames.
 ``--folder`` keeps the datasets and the models, and shares them with ``benchmarks promotion``.
 """
 
@@ -11,26 +10,20 @@ from __future__ import annotations
 
 import argparse
 import time
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from unittest.mock import patch
 
-import cv2
-import numpy as np
 import torch
 
 from benchmarks.promotion import true_score
-from benchmarks.promotion.models import ClipIds, clip_name, ingest, plan, segment, train
+from benchmarks.promotion.models import ClipIds, ingest, plan, segment, train
 from benchmarks.scoreboard.clips import Clip, find_clips
 from model.methods.detector import Detector, DetectorConfig
 from tasks.base.settings import Settings
-from tasks.dataset.windows import Window, WindowSample, count_frames
-from tasks.evaluation.mot import parse_boxes
+from tasks.dataset.windows import count_frames
 from tasks.training.data.teachers import teacher_key
-from tasks.training.detector import flow, labels, tracks
+from tasks.training.detector import labels
 from tasks.training.detector.rounds import DetectorRounds
 from tasks.training.state.job import TrainingRun
 from tests.shared import SHARED
@@ -79,61 +72,6 @@ def width(field: Field) -> Iterator[tuple[str, float]]:
     yield "width 2", field.score("method.width=2")
 
 
-def supervised(field: Field) -> Iterator[tuple[str, float]]:
-    """A set without a *check* half is cut in the middle."""
-    is_first = [clip.half == "tune" for clip in field.clips]
-    if all(is_first):
-        is_first = [2 * index < len(is_first) for index in range(len(is_first))]
-    run = field.run("method.num_rounds=1")
-    ids: ClipIds = {}
-    for half in (True, False):
-        given = {clip.name: clip for clip, own in zip(field.clips, is_first, strict=True) if own == half}
-        windows = tuple(each for each in run.plan.windows(run.datasets).windows if clip_name(each) in given)
-        name = f"supervised-{field.folder.name}-{int(half)}"
-        with given_boxes(given):
-            found = field.ids(name, replace(run, sample=WindowSample(training=windows, held_out=()), training_id=name))
-        ids |= {clip: frames for clip, frames in found.items() if clip not in given}
-    yield "given boxes of the other half", true_score(field.clips, ids)
-
-
-@contextmanager
-def given_boxes(clips: Mapping[str, Clip]) -> Iterator[None]:
-    """Make every annotated box a label and all else background, and apply a model to any footage."""
-
-    def ids_of(window: Window, teacher: str) -> np.ndarray:
-        return ellipses(clips[clip_name(window)], window)
-
-    with ExitStack() as stack:
-        for each in (
-            patch.object(labels, "teacher_ids", ids_of),
-            patch("tasks.training.detector.calibration.teacher_ids", ids_of),
-            patch.object(flow, "read_flows", lambda *_: {}),
-            patch.object(tracks, "verified_frames", lambda track, *_, **__: set(track)),
-            patch.object(labels.LabelledWindow, "_is_changed", property(_nothing_changed)),
-            patch("model.video.detection.why_unsuited", lambda *_: None),
-        ):
-            stack.enter_context(each)
-        yield
-
-
-def _nothing_changed(window: labels.LabelledWindow) -> Mapping[int, np.ndarray]:
-    return defaultdict(lambda: np.zeros(window.footage.size, bool))
-
-
-def ellipses(clip: Clip, window: Window) -> np.ndarray:
-    """Return ids [t, h, w] with an ellipse in each box. Those that stand further down hide the others."""
-    ids = np.zeros((len(window.frames), *clip.size()), np.uint16)
-    if clip.set.endswith("-empty"):
-        return ids
-    for file in clip.annotation_files():
-        truth = parse_boxes(file.read_text(), file.name)
-        for labelled, frame in zip(ids, window.frames, strict=True):
-            boxes = truth.boxes[truth.is_scored & (truth.frames == frame)]
-            for number, box in enumerate(sorted(boxes, key=lambda box: box[1] + box[3]), 1):
-                cv2.ellipse(labelled, (box[:2] - 1 + box[2:] / 2, box[2:], 0), number, cv2.FILLED)
-    return ids
-
-
 def loader(field: Field) -> Iterator[tuple[str, float]]:
     """Return the samples per CPU-second of composing them, and of the network's forward and backward pass."""
     run = field.run()
@@ -154,7 +92,7 @@ def loader(field: Field) -> Iterator[tuple[str, float]]:
         yield f"samples/s of width {each}", count / (time.process_time() - started)
 
 
-PARTS = {part.__name__: part for part in (supervised, steps, footage, width, loader)}
+PARTS = {part.__name__: part for part in (steps, footage, width, loader)}
 
 
 def main(options: Sequence[str] = ()) -> None:

@@ -1,80 +1,92 @@
-"""What a few labelled frames gain in a field, through ``gwm retrain --labels`` without other options.
+"""What ``gwm retrain`` gains in a field, without labels and with a few, on clips that it has not seen.
 
-    python -m benchmarks labels --field congestion --held-out i580_0244 --frames 1 5 --work DIR
+    python -m benchmarks fields --sets congestion underwater --work DIR
 
-The labels are the given boxes of evenly spaced frames in the clips that are trained on. Each champion is scored on the
-held-out clips. The label-free training is done once, and is kept in the work folder.
+Every second clip of a set of the scoreboard is scored, by the F1 of boxes at an IoU of 0.5, and the others are trained
+on. The labels are the given boxes of evenly spaced frames. The same command resumes in the work folder.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import os
-import shutil
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from statistics import fmean
 
 from benchmarks.footage import require
+from benchmarks.scoreboard.clips import SETS_WITH_BOXES, Clip, find_clips
+from benchmarks.scoreboard.measure import SETS_WITH_PEERS
+from benchmarks.scoreboard.peers import PEERS, linked_components
+from benchmarks.scoreboard.scores import score_detections
 from benchmarks.watch_footage import DATA
+from model.masks.shapes import Ids
 from tasks.dataset.windows import spread
+from tasks.segmentation.objects import read_clip_ids
 
-_CHAMPION = "models:/field@champion"
+_MIN_IOU = 0.5
+_NUM_LABELLED = 10
+_CHAMPION = ("--model", "models:/field@champion")
 
 
-def write_labels(clips: Sequence[Path], count: int, folder: Path) -> None:
-    """Write the rows of ``count`` evenly spaced frames, as ``NAME/gt.txt``."""
-    rows = dict[tuple[str, str], list[str]]()
+def write_labels(clips: Sequence[Clip], folder: Path) -> None:
+    """Write the rows of evenly spaced frames, as ``NAME/gt.txt``."""
+    rows = dict[tuple[str, int], list[str]]()
     for clip in clips:
-        for row in sorted((clip / "gt.txt").read_text().split(), key=lambda row: int(row.split(",")[0])):
-            rows.setdefault((clip.name, row.split(",")[0]), []).append(row)
-    for name, frame in spread(list(rows), count):
+        for row in clip.annotation_files()[0].read_text().split():
+            rows.setdefault((clip.name, int(row.split(",")[0])), []).append(row)
+    chosen = spread(sorted(rows), _NUM_LABELLED)
+    for name in {name for name, _ in chosen}:
         (folder / name).mkdir(parents=True, exist_ok=True)
-        with (folder / name / "gt.txt").open("a") as file:
-            print(*rows[name, frame], sep="\n", file=file)
+        (folder / name / "gt.txt").write_text("\n".join(row for key in chosen if key[0] == name for row in rows[key]))
 
 
-def run(folder: Path, *words: object) -> float:
-    """Run a command with its home in ``folder``, and return its CPU seconds."""
-    before = sum(os.times()[2:4])
+def run(folder: Path, *words: object) -> None:
+    """Run a command with its home in ``folder``."""
     command = [sys.executable, "-m", "gwm", *map(str, words)]
     environment = os.environ | {"GWM_HOME": str(folder / "home")}
     subprocess.run(command, check=True, cwd=folder, env=environment, stdout=sys.stderr)
-    return sum(os.times()[2:4]) - before
 
 
-def score(folder: Path, field: Path, held_out: Sequence[str]) -> str:
-    """Return the champion's F1 at an IoU of 0.5: the mean over the clips, and that of each."""
-    options = ["--sequences", ",".join(held_out), "--model", _CHAMPION, "--json", "scores.json"]
-    run(folder, "evaluate", "--labels", field, *options, "--report", "report")
-    scores = [100 * each["F1"] for each in json.loads((folder / "scores.json").read_text())["objects"]]
-    return f"F1 {fmean(scores):.1f} ({', '.join(f'{each:.1f}' for each in scores)})"
+def mean_f1(clips: Sequence[Clip], found: Iterable[Iterable[Ids]]) -> float:
+    """Return the mean over the clips, in percent."""
+    return 100 * fmean(
+        score_detections(clip.annotation_files()[0].read_text(), list(ids), _MIN_IOU)["F1"][0]
+        for clip, ids in zip(clips, found, strict=True)
+    )
+
+
+def measure(clips: Sequence[Clip], folder: Path) -> Iterator[tuple[str, float]]:
+    """Yield the name and the score of each method."""
+    trained, scored = clips[::2], clips[1::2]
+    retrain = ["retrain", *(clip.source for clip in trained), "--dataset", "dataset", "--register", "field"]
+    retrain += ["--weights", require(DATA / "optical_flow/raft-small.pth").resolve()]
+
+    def segmented(name: str, *options: str, after: Sequence[object] = ()) -> float:
+        if not (file := folder / f"{name}.txt").exists():
+            if after:
+                run(folder, *after)
+            run(folder, "segment", *(clip.source for clip in scored), "--out", name, *options)
+            file.write_text(str(mean_f1(scored, (read_clip_ids(folder / name / clip.name) for clip in scored))))
+        return float(file.read_text())
+
+    write_labels(trained, folder / "labels")
+    if clips[0].set in SETS_WITH_PEERS:
+        peers = ((linked_components(peer(clip.frames())) for clip in scored) for peer in PEERS.values())
+        yield "best peer", max(mean_f1(scored, each) for each in peers)
+    yield "default pipeline", segmented("default")
+    yield "label-free champion", segmented("label-free", *_CHAMPION, after=retrain)
+    yield "champion with labels", segmented("labelled", *_CHAMPION, after=[*retrain, "--labels", "labels"])
 
 
 def main(options: Sequence[str] = ()) -> None:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks labels", description=__doc__)
-    parser.add_argument("--field", required=True, help="a folder of data/fields")
-    parser.add_argument("--held-out", nargs="+", required=True)
-    parser.add_argument("--frames", nargs="*", type=int, default=[10])
+    parser = argparse.ArgumentParser(prog="python -m benchmarks fields", description=__doc__)
+    parser.add_argument("--sets", nargs="+", choices=SETS_WITH_BOXES, default=SETS_WITH_BOXES)
     parser.add_argument("--work", type=Path, required=True)
     given = parser.parse_args(options)
-    field = require(DATA / "fields" / given.field).resolve()
-    clips = sorted(each for each in field.iterdir() if each.is_dir() and each.name not in given.held_out)
-    retrain = ["retrain", *clips, "--dataset", "dataset", "--register", "field"]
-    retrain += ["--weights", require(DATA / "optical_flow/raft-small.pth").resolve()]
-    # The records hold absolute paths, so each training runs in the same folder.
-    folder, label_free = (given.work.resolve() / given.field / name for name in ("current", "label-free"))
-    if not label_free.exists():
-        folder.mkdir(parents=True, exist_ok=True)
-        seconds = run(folder, *retrain)
-        print(f"{given.field}, no labels: {score(folder, field, given.held_out)}, {seconds:.0f} CPU-s", flush=True)
-        folder.rename(label_free)
-    for count in given.frames:
-        shutil.rmtree(folder, ignore_errors=True)
-        shutil.copytree(label_free, folder, symlinks=True)
-        write_labels(clips, count, folder / "labels")
-        seconds = run(folder, *retrain, "--labels", "labels")
-        print(f"{given.field}, {count} frames: {score(folder, field, given.held_out)}, {seconds:.0f} CPU-s", flush=True)
+    clips = sorted(find_clips(require(DATA).resolve()), key=lambda clip: clip.name)
+    for name in given.sets:
+        for method, f1 in measure([clip for clip in clips if clip.set == name], given.work.resolve() / name):
+            print(f"{name}, {method}: F1 {f1:.1f}", flush=True)

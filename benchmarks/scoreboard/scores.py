@@ -26,7 +26,6 @@ Scores = dict[str, list[float]]
 """By measure, the headline first: one value for the clip, or one per object or track. A set's score is their mean."""
 
 FALSE_ALARMS = "frames with a mask"
-_MIN_DETECTION_IOU = 0.3
 _MIN_TRACK_FRAMES = 8
 _MIN_TRACK_PIXELS = 40
 
@@ -98,7 +97,7 @@ def score_target(annotations: str, found: LabelMaps) -> Scores:
     return {"frames with the target": [float(np.mean([(iou >= 0.5).any() for _, _, iou in frames if len(iou)]))]}
 
 
-def score_detections(annotations: str, found: LabelMaps) -> Scores:
+def score_detections(annotations: str, found: LabelMaps, min_iou: float = 0.3) -> Scores:
     """Return F1, precision and recall of the objects' boxes, which are matched in each frame regardless of ids.
 
     A row whose mark is 0 is not missed, and the box that matches it is no false detection.
@@ -108,7 +107,7 @@ def score_detections(annotations: str, found: LabelMaps) -> Scores:
     boxes = map(object_boxes, found)
     for frame, (_, _, iou) in enumerate(frame_overlaps(replace(truth, is_scored=truth.frames >= 0), boxes)):
         rows, columns = linear_sum_assignment(-iou)
-        is_scored = truth.is_scored[truth.frames == frame][rows[iou[rows, columns] >= _MIN_DETECTION_IOU]]
+        is_scored = truth.is_scored[truth.frames == frame][rows[iou[rows, columns] >= min_iou]]
         matched += np.count_nonzero(is_scored)
         predicted += iou.shape[1] - np.count_nonzero(~is_scored)
     annotated = np.count_nonzero(truth.is_scored)
