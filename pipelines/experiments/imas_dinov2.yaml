@@ -1,7 +1,7 @@
 # IMAS / RCF with all three stages, with a linear decoder on cached tokens of a frozen DINOv2 ViT-S/14.
 # Command:  gwm train --experiment imas_dinov2 --dataset URI   (ingest with --estimator raft-small first)
 # Hardware: 2 CPU cores
-# Time:     about 20 minutes of one core for the three stages, and then the comparison with the default pipeline
+# Time:     20 to 60 minutes of one core for the three stages, and then the comparison with the default pipeline
 # Expected: docs/results.md
 method:
   name: imas_dino

@@ -135,8 +135,9 @@ def test_a_closed_pipe_does_not_replace_the_exit_after_a_signal(monkeypatch: pyt
     reader, writer = os.pipe()
     os.close(reader)
     monkeypatch.setattr(sys, "stderr", SimpleNamespace(isatty=bool, write=lambda line: os.write(writer, line.encode())))
-    with pytest.raises(SystemExit), ConsoleProgress("train") as progress:
-        progress(1, 2)
+    progress = ConsoleProgress("train")
+    progress(1, 2)
+    with pytest.raises(SystemExit), progress:
         sys.exit(143)
     os.close(writer)
 
