@@ -60,7 +60,8 @@ def mean_f1(clips: Sequence[Clip], found: Iterable[Iterable[Ids]]) -> float:
 
 def measure(clips: Sequence[Clip], folder: Path) -> Iterator[tuple[str, float]]:
     """Yield the name and the score of each method."""
-    trained, scored = clips[::2], clips[1::2]
+    trained = clips[::2]
+    scored = clips[1::2]
     retrain = ["retrain", *(clip.source for clip in trained), "--dataset", "dataset", "--register", "field"]
     retrain += ["--weights", require(DATA / "optical_flow/raft-small.pth").resolve()]
 
