@@ -139,7 +139,7 @@ def score_masks(masks: Masks, cues: QualityCues) -> float:
 class CueExtractor:
     """Holds the motion network, and DINOv2 if ``with_features``.
 
-    A retraining scores the same frames in up to three comparisons, so it keeps their outputs: 5 MB per excerpt.
+    A retraining scores the same frames in up to three comparisons, so the networks' outputs are kept in memory.
     """
 
     def __init__(self, device: str = "cpu", *, with_features: bool = True) -> None:

@@ -138,7 +138,8 @@ class MotionSegmentation:
 
         with prefetched(batches_with_flow(images, networks.flow_estimator, config, stride)) as batches:
             for batch, part, segmentation in on_device(segment, batches, networks.device):
-                flow.extend(batch.flows, batch.images if stride == 1 else ())  # a larger stride has passed that test
+                # A larger stride is used only where flow_fails has already ruled out a time lapse.
+                flow.extend(batch.flows, batch.images if stride == 1 else ())
                 if segmentation is not None:
                     observer.on_batch(part, segmentation)
                     masks.extend(segmentation.probabilities[:, 1].to("cpu", copy=True))
