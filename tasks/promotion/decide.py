@@ -7,7 +7,6 @@ large gain, and a few that agree by chance cannot show a small one.
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -127,8 +126,11 @@ def _decide_by_labels(evidence: Evidence, labels: LabelScores, rule: GateRule, f
     else:
         may_tie = evidence.purpose == "cameras" or not evidence.challenges_trained
     needed = _needed_gain(evidence, labels, rule)
-    if labels.gain > needed or labels.gain < -rule.min_gain:
-        return Decision(promote=labels.gain > 0, reason=facts)
+    if labels.gain > needed:
+        return Decision(promote=True, reason=facts)
+    if labels.gain < -rule.min_gain:
+        doubt = "; with so few objects that may be chance: label more frames, or decide with `gwm promote`"
+        return Decision(promote=False, reason=facts + doubt * (-labels.gain < labels.standard_error))
     demand = (
         "it only has to be no worse" if may_tie else f"it has to gain {100 * needed:.0f} points, so label more frames"
     )
@@ -137,7 +139,7 @@ def _decide_by_labels(evidence: Evidence, labels: LabelScores, rule: GateRule, f
 
 def _needed_gain(evidence: Evidence, labels: LabelScores, rule: GateRule) -> float:
     """A network learns a few objects by heart, so on its training frames it must gain a standard error more."""
-    return rule.margin + (0.0 if evidence.held_out else 0.5 / math.sqrt(max(1, labels.challenger.num_true)))
+    return rule.margin + (0.0 if evidence.held_out else labels.standard_error)
 
 
 def is_clear(evidence: Evidence, rule: GateRule, has_every_camera: bool = True) -> bool:

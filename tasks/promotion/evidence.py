@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -121,6 +122,11 @@ class LabelScores:
     def gain(self) -> float:
         """In F1, as a mean over several thresholds of the IoU."""
         return self.challenger.mean_f1 - self.champion.mean_f1
+
+    @property
+    def standard_error(self) -> float:
+        """The largest that a proportion of the labelled objects can have."""
+        return 0.5 / math.sqrt(max(1, self.challenger.num_true))
 
 
 @dataclass(frozen=True, kw_only=True)

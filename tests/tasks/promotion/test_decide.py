@@ -254,3 +254,12 @@ def test_a_few_objects_that_were_trained_on_prove_little(num_objects, held_out, 
     labels = LabelScores(num_frames=3, challenger=own, champion=other, **learned)
     decision = decide(replace(gains(), labels=labels, held_out=held_out), RULE)
     assert (decision.promote, "label more frames" in decision.reason) == (promote, not promote)
+
+
+@pytest.mark.parametrize(("num_objects", "is_doubtful"), [(10, True), (100, False)])
+def test_a_loss_on_a_few_objects_is_called_doubtful(num_objects, is_doubtful):
+    own, other = (BoxCounts(num_objects, num_objects, (n,) * 3) for n in (9 * num_objects // 10, num_objects))
+    learned = {"challenger_has_learned": True, "champion_has_learned": False}
+    labels = LabelScores(num_frames=2, challenger=own, champion=other, **learned)
+    decision = decide(replace(gains(), labels=labels, held_out=True), RULE)
+    assert (decision.promote, "label more frames" in decision.reason) == (False, is_doubtful)
