@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from importlib import metadata
@@ -26,6 +27,7 @@ from tasks.registry.registry import resolve_model
 from tasks.synthetic.footage import render_footage
 from tasks.synthetic.random_scenes import random_scene
 from tasks.visualisation.video import VideoWriter
+from tests.browser import chromium, shows
 from tests.pipelines.test_servers import free_port, insist, is_running
 from tests.startup import python_path
 from tests.tasks.support.training_data import write_dataset
@@ -216,13 +218,33 @@ def test_the_package_starts_its_servers_and_its_deployments_train_and_segment(
     assert not any(map(is_running, family))
 
 
-@pytest.mark.minutes(cpu=9)
-@pytest.mark.timeout(2400)
-@pytest.mark.usefixtures("pretrained_weights")
+def name_the_first_object(line: str, package: Path, folder: Path) -> None:
+    """Run a command that serves the review page, save a name there, and press Ctrl-C."""
+    environment = {**os.environ, "PYTHONPATH": python_path(package)}
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen([*line.split(), "--no-browser"], cwd=folder, env=environment, **pipes) as process:
+        try:
+            address = next(each.split()[-1] for each in process.stdout if each.startswith("review at"))
+            with chromium() as browser:
+                page = browser.new_page()
+                page.goto(address)
+                page.get_by_label("Name of object").first.fill("fox")
+                page.click("#save")
+                shows(page, "#save", "Saved")
+        finally:
+            process.send_signal(signal.SIGINT)
+            process.communicate()
+
+
+@pytest.mark.minutes(cpu=15)
+@pytest.mark.timeout(3000)
+@pytest.mark.usefixtures("pretrained_weights", "sam2_weights")
 def test_the_commands_of_the_tutorial(package: Path, video: Path, tmp_path: Path, monkeypatch) -> None:
     """They run as written, from the wheel, on rendered clips. Only the ports differ."""
 
     def shell(line: str) -> str:
+        if line.startswith("gwm label"):
+            return name_the_first_object(line, package, tmp_path) or ""
         line = line.replace("gwm up", f"gwm up --prefect-port={free_port()} --mlflow-port={free_port()}")
         finished = run(["sh", "-c", line], package, tmp_path)
         assert finished.returncode == 0, finished.stderr
@@ -236,11 +258,13 @@ def test_the_commands_of_the_tutorial(package: Path, video: Path, tmp_path: Path
     shell(f"gwm ingest videos/{first.video.name} --dataset dataset --excerpts --estimator dis")  # no download of RAFT
     lines = re.findall(r"^\$ (.+)", (ROOT / "docs/tutorial.md").read_text(), re.MULTILINE)
     try:
-        retrained, _, _, status, decisions, stopped = map(shell, lines)
+        _, retrained, _, _, taught, _, _, status, decisions, stopped = map(shell, lines)
     finally:
         shell("gwm down")
     assert "<img" in Path(re.search(r"to see what changed, open (.+)", retrained)[1]).read_text()
+    assert re.search(r"1 labelled frame .* of the kinds fox", taught)
     assert_found(tmp_path / "segmented/new/masks")
+    assert "kind" in json.loads((tmp_path / "segmented/new/result.json").read_text())["objects"][0]
     assert re.search(r"retrain-on-new-footage\tscheduled\t\S+ 02:30", status)
     assert "\tgate\t" in decisions
     assert stopped == "stopped worker, mlflow, prefect\n"

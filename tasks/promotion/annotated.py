@@ -32,19 +32,21 @@ class ScoredFrame(NamedTuple):
         return own, other
 
 
-def labelled_excerpts(pins: Sequence[DatasetPin], *, has_learned: bool) -> dict[Excerpt, list[AnnotatedFrame]]:
+def labelled_excerpts(
+    pins: Sequence[DatasetPin], *, has_learned: bool, takes_all: bool
+) -> dict[Excerpt, list[AnnotatedFrame]]:
     """Return the labelled frames that decide; none if the comparison is better made without labels.
 
     If a model ``has_learned`` from labels, these are the held-out frames, or else those that it was trained on: a
     measure without labels would count what the user has taught it as errors. Two label-free models have seen no
-    label, but a handful of frames cannot rank them.
+    label, but a handful of frames cannot rank them. ``takes_all`` adds the training frames to the held-out ones.
     """
     excerpts = dict[Excerpt, list[AnnotatedFrame]]()
     labels = {pin.uri: read_annotations(open_dataset(pin.uri, pin.version)) for pin in pins}
     everything = [each for frames in labels.values() for each in frames]
     if not has_learned and len(everything) < MIN_TO_HOLD_OUT:
         return excerpts
-    is_split = has_learned and any(each.is_held_out for each in everything)
+    is_split = has_learned and not takes_all and any(each.is_held_out for each in everything)
     for uri, frames in labels.items():
         for window, own in by_excerpt(uri, (each for each in frames if each.is_held_out or not is_split)).items():
             scored = tuple(each.index for each in own)

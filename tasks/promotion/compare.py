@@ -20,7 +20,7 @@ from tasks.dataset.snapshot import DatasetPin
 from tasks.prediction.networks import preset_of_model
 from tasks.prediction.spec import PredictorSpec
 from tasks.promotion.annotated import ScoredFrame, labelled_excerpts, scored_frames
-from tasks.promotion.decide import is_clear
+from tasks.promotion.decide import is_clear, misses_by_chance
 from tasks.promotion.evidence import Evidence, GateRule, LabelScores, Measure, MeasuredClip, Purpose
 from tasks.promotion.excerpts import MIN_EXCERPTS, Excerpt, Known, Segmented, choose_excerpts, segment_excerpts
 from tasks.promotion.scoring import MAX_AREA, MIN_AREA, scoring_of
@@ -89,10 +89,24 @@ class Comparison:
         return champion if self._is_trained(champion) else self._bundled
 
     def by_labels(self, champion: Model) -> tuple[Evidence, list[ScoredFrame]] | None:
-        """Like ``against``, on the frames that people have labelled; None if these do not decide."""
+        """Like ``against``, on the frames that people have labelled; None if these do not decide.
+
+        Two held-out frames can differ by one box. So a detector that has learned from labels is scored on all of them
+        if it misses a label-free detector by chance. Against other models, training frames would flatter it too much.
+        """
+        compared = self._score_labels(champion, takes_all=False)
+        baseline = self.baseline_for(champion)
+        if compared and compared[0].held_out and (labels := compared[0].labels):
+            is_first = labels.challenger_has_learned and not labels.champion_has_learned
+            is_detector = baseline is not None and isinstance(baseline.experiment.method, DetectorConfig)
+            if is_first and is_detector and misses_by_chance(labels, GateRule()):
+                return self._score_labels(champion, takes_all=True)
+        return compared
+
+    def _score_labels(self, champion: Model, *, takes_all: bool) -> tuple[Evidence, list[ScoredFrame]] | None:
         baseline = self.baseline_for(champion)
         own, other = (bool(model and model.experiment.labels.num_frames) for model in (self.challenger, baseline))
-        if not (labelled := labelled_excerpts(self._pins, has_learned=own or other)):
+        if not (labelled := labelled_excerpts(self._pins, has_learned=own or other, takes_all=takes_all)):
             return None
         is_streamed = bool(self._bundled and baseline and can_stream(self.challenger) and can_stream(baseline))
         excerpts = [replace(each, is_streamed=is_streamed) for each in labelled]

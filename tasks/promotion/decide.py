@@ -130,11 +130,16 @@ def _decide_by_labels(evidence: Evidence, labels: LabelScores, rule: GateRule, f
         return Decision(promote=True, reason=facts)
     if labels.gain < -rule.min_gain:
         doubt = "; with so few objects that may be chance: label more frames, or decide with `gwm promote`"
-        return Decision(promote=False, reason=facts + doubt * (-labels.gain < labels.standard_error))
+        return Decision(promote=False, reason=facts + doubt * misses_by_chance(labels, rule))
     demand = (
         "it only has to be no worse" if may_tie else f"it has to gain {100 * needed:.0f} points, so label more frames"
     )
     return Decision(promote=may_tie, reason=f"{facts}; {demand}")
+
+
+def misses_by_chance(labels: LabelScores, rule: GateRule) -> bool:
+    """Return whether the gain falls short of the margin by less than its standard error."""
+    return 0 <= rule.margin - labels.gain < labels.standard_error
 
 
 def _needed_gain(evidence: Evidence, labels: LabelScores, rule: GateRule) -> float:
@@ -205,7 +210,7 @@ def _describe_labels(labels: LabelScores, is_held_out: bool) -> str:
     frames = f"{plural(labels.num_frames, 'labelled frame')} with {plural(labels.challenger.num_true, 'object')}"
     if is_held_out:
         return f"{scores} on {frames}, which neither model was trained on"
-    return f"{scores} on {frames}. These were too few to hold any out, so the scores are those of training frames"
+    return f"{scores} on {frames}. Too few are held out to decide, so these include training frames"
 
 
 def _footage_of(evidence: Evidence, kind: FootageKind, num_recordings: int) -> str:

@@ -107,9 +107,10 @@ def _write_number(picture: Image, mask: NDArray[np.uint8], extent: Extent, text:
     thickness = max(1, height // 10)
     scale = cv2.getFontScaleFromHeight(font, height, thickness)
     (width, _), _ = cv2.getTextSize(text, font, scale, thickness)
-    place = (extent.left + column - width // 2, extent.top + row + height // 2)
-    for colour, stroke in (((0, 0, 0), 3 * thickness), ((255, 255, 255), thickness)):
-        cv2.putText(picture, text, place, font, scale, colour, stroke, cv2.LINE_AA)
+    left, bottom = extent.left + column - width // 2, extent.top + row + height // 2
+    # The outline is two shifted copies, because OpenCV 5 spaces the letters of a thicker stroke more widely.
+    for shift, level in ((-thickness, 0), (thickness, 0), (0, 255)):
+        cv2.putText(picture, text, (left + shift, bottom + shift), font, scale, (level,) * 3, thickness, cv2.LINE_AA)
 
 
 def overlay(

@@ -101,7 +101,7 @@ def test_labels_overrule_motion_and_decide_the_promotion(taught, tmp_path):
     assert "3 labelled frames (3 new or changed) with 6 objects of the kinds =crate, ball" in taught.output
     last, *_, first = (each for each in read_decisions("yard", load_settings()) if each.kind != "cameras")
     assert (first.used_labels, last.used_labels, last.promoted) == (False, True, True)
-    assert "too few to hold any out" in last.reason
+    assert "include training frames" in last.reason
     assert "mismatch" not in run("decisions", "yard", "--replay")
 
     def scores(*model):

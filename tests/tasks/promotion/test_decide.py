@@ -242,7 +242,7 @@ def test_labels_decide(gain, challenger_has_learned, champion_has_learned, promo
     decision = DecisionRecord.model_validate_json(record.model_dump_json()).replayed()
     assert decision.promote == promote
     assert f"F1 {70 + gain}.0 against 70.0 on 2 labelled frames with 100 objects" in decision.reason
-    assert ("too few to hold any out" in decision.reason) != held_out
+    assert ("include training frames" in decision.reason) != held_out
 
 
 @pytest.mark.parametrize(
